@@ -36,6 +36,11 @@ def is_kept(*items):
     return not any("a" in nodes for nodes in removed(cluster(*items)))
 
 
+def healthy(count):
+    """Return further replicas, so that the floor alone does not keep the node."""
+    return [replica(f"web-x{n}", "spare", age_s=2 * DAY_S, resources={}) for n in range(count)]
+
+
 def annotated(body, annotations):
     return merge(body, {"metadata": {"annotations": annotations}})
 
@@ -70,12 +75,12 @@ def test_a_ready_replica_counts_only_if_its_restarts_and_its_node_agree(other, s
 
 
 @pytest.mark.parametrize(
-    ("count", "reason", "stays"), [(1, "", False), (1, CRASH, False), (3, CRASH, True)]
+    ("count", "reason", "stays"), [(1, "", False), (1, CRASH, False), (5, CRASH, True)]
 )
 def test_pods_that_fail_long_after_their_start_count_only_as_a_majority(count, reason, stays):
     sick = [failed_late(f"web-{2 + index}", "spare", reason) for index in range(count)]
 
-    assert is_kept(owner("web", 2 + count), WEB, SECOND, *sick) is stays
+    assert is_kept(owner("web", 8), WEB, *healthy(7 - count), *sick) is stays
 
 
 def quota(used, name="team"):
@@ -96,9 +101,9 @@ def quota(used, name="team"):
     ids=["full", "other-quota", "contended", "exceeded", "malformed", "larger-successor"],
 )
 def test_an_evicted_pod_frees_the_quota_for_its_successor(refusal, neighbor, stays):
-    owners = [owner("web", 3, refusal=refusal), owner("api", 1, refusal=neighbor)]
+    owners = [owner("web", 8, refusal=refusal), owner("api", 1, refusal=neighbor)]
 
-    assert is_kept(*owners, WEB, SECOND) is stays
+    assert is_kept(*owners, WEB, *healthy(6)) is stays
 
 
 @pytest.mark.parametrize(
@@ -126,9 +131,9 @@ def test_a_single_replica_does_not_lose_its_quota_to_a_neighbor(pods, resource, 
 )
 def test_only_a_start_that_needed_a_pull_disproves_a_failed_one(node_age_s, policy, stays):
     later = [replica(f"web-{n}", "b", age_s=600, imagePullPolicy=policy) for n in (2, 3)]
-    pods = [WEB, unready("web-1", "spare", PULL), *later]
+    pods = [WEB, unready("web-1", "spare", PULL), *later, *healthy(4)]
 
-    assert is_kept(owner("web", 4), *kept_node("b", node_age_s), *pods) is stays
+    assert is_kept(owner("web", 8), *kept_node("b", node_age_s), *pods) is stays
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,9 @@ def passed(age_s=600, mesh=DONE, **more):
 
 def cluster(*pods, declared=()):
     template = {"spec": {"containers": [APP], "initContainers": [*declared]}}
-    web = [owner("web", 3, template=template), replica("web-0", "a"), replica("web-2", "spare")]
+    # The floor of eight replicas can spare one pod besides the failing one.
+    others = (replica(f"web-{index}", "spare", resources={}) for index in range(2, 8))
+    web = [owner("web", 8, template=template), replica("web-0", "a"), *others]
     return [pool(), *member("a"), *SPARE, *web, *pods]
 
 

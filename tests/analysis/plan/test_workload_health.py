@@ -48,15 +48,15 @@ def test_consolidation_keeps_a_pod_that_would_not_come_back(name):
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_drift_takes_such_a_pod_only_when_a_wait_that_is_set_ends_and_names_the_loss(name):
+def test_no_wait_lets_drift_take_such_a_pod(name):
     workload, cause = BROKEN[name]
     items = [drift_pool(), *member("a", "Drifted"), *SPARE, *workload]
 
     assert commands(items, "--wait", "80h") == []
-    assert "unmoor.maxWait does not end this wait" in explain(items, "node/a")
-    [command] = commands([*items, settings(maxWait="72h")], "--wait", "80h")
-    assert command["startSeconds"] >= 3 * DAY_S
-    assert cause in risks(command)["cannot-start"]
+    assert commands([*items, settings(maxWait="72h")], "--wait", "80h") == []
+    explanation = explain(items, "node/a")
+    assert cause in explanation
+    assert "no timeout ends this wait" in explanation
 
 
 def test_a_workload_without_a_serving_pod_keeps_no_node():
@@ -123,7 +123,7 @@ def test_moving_an_unready_pod_does_not_free_its_sibling():
 
 def test_a_plan_keeps_the_siblings_of_a_failing_pod_after_moving_it():
     nodes = [*member("a", "Drifted"), *member("b", "Drifted"), *SPARE]
-    pods = [WEB, replica("web-1", "spare"), unready("web-2", "b")]
+    pods = [WEB, replica("web-1", "spare"), unready("web-2", "b", age_s=1800)]
 
     assert removed(
         [drift_pool("1"), *nodes, owner("web", 3), *pods, settings(driftCanary="false")]

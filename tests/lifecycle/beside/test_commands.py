@@ -370,8 +370,12 @@ async def test_a_replica_on_a_node_that_karpenter_removes_does_not_count_as_stay
     cluster.set_conditions(OLD, "Drifted")
     await cluster.start(unmoor__lastReplicaWait="30s")
 
+    await cluster.run_for(180)
+    assert cluster.server.has(OLD)
+    assert "keeps running until its replacement is ready" in cluster.events("Surging")
+
+    cluster.server.patch(NODES.ref("karpenters"), {"spec": {"taints": None}})
     await cluster.until(lambda: not cluster.server.has(OLD))
-    assert "another replica of Deployment default/pair" in cluster.events("AwaitingReadyReplica")
 
 
 @with_cluster(BESIDE)

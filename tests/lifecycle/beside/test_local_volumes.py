@@ -5,9 +5,7 @@ import pytest
 from tests.support.local_volumes import BOUND, CSI, LOCAL, claim_spec, term, volume_spec
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
 from unmoor.model import names
-from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.kinds import (
-    CONFIG_MAPS,
     DISRUPTIONS,
     NODE_CLAIMS,
     NODES,
@@ -42,6 +40,11 @@ async def add_database(cluster, source=LOCAL):
         cluster.set_conditions(NODE_CLAIMS.ref(name), "Drifted")
 
 
+def set_grace_period(cluster, period):
+    for name in OLD:
+        cluster.server.patch(NODE_CLAIMS.ref(name), {"spec": {"terminationGracePeriod": period}})
+
+
 def list_running(cluster):
     running = (pod for pod in cluster.get_all(PODS) if pod["status"]["phase"] == "Running")
     return sorted(pod["spec"]["nodeName"] for pod in running)
@@ -58,7 +61,9 @@ def list_alerting(cluster):
 
 
 @pytest.mark.parametrize(
-    ("source", "settings"), [(LOCAL, {}), (CSI, {"unmoor__maxWait": "1s"})], ids=["local", "CSI"]
+    ("source", "settings"),
+    [(LOCAL, {}), (LOCAL, {"unmoor__maxWait": "1s"}), (CSI, {"unmoor__maxWait": "1s"})],
+    ids=["local", "maxWait", "CSI"],
 )
 @with_cluster(BESIDE)
 async def test_the_nodes_stay_although_an_earlier_release_began_their_wait(
@@ -84,9 +89,8 @@ async def test_the_nodes_stay_although_an_earlier_release_began_their_wait(
 @with_cluster(BESIDE)
 async def test_the_next_node_waits_for_the_replica_through_a_restart_without_history(cluster):
     await add_database(cluster)
-    await cluster.start(
-        unmoor__maxWait="1m", unmoor__driftCanary="false", timing__workloadRecoveryTimeout="1m"
-    )
+    set_grace_period(cluster, "1m")
+    await cluster.start(unmoor__driftCanary="false", timing__workloadRecoveryTimeout="1m")
     await cluster.until(lambda: cluster.events("WaitDeadlineSet"))
     assert list_alerting(cluster) == []
     await cluster.until(lambda: cluster.phases() == ["Succeeded"], 900)
@@ -113,13 +117,13 @@ async def test_a_drain_that_has_begun_keeps_its_node_if_the_limit_is_removed(clu
     await add_database(cluster)
     stops_slowly = {"metadata": {"finalizers": ["example.com/backup"]}}
     cluster.server.patch(PODS.ref("db-0", "default"), stops_slowly)
-    await cluster.start(unmoor__maxWait="1s")
+    set_grace_period(cluster, "1m")
+    await cluster.start()
     await cluster.until(
         lambda: any("deletionTimestamp" in p["metadata"] for p in cluster.get_all(PODS))
     )
 
-    settings = CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
-    cluster.server.patch(settings, {"data": {"unmoor.maxWait": None}})
+    set_grace_period(cluster, None)
     await cluster.until(lambda: cluster.phases() == ["Cancelled"])
     cluster.server.patch(PODS.ref("db-0", "default"), {"metadata": {"finalizers": None}})
     await cluster.run_for(60)

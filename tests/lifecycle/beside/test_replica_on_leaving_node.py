@@ -45,4 +45,5 @@ async def test_a_running_command_is_cancelled_and_evicts_nothing(cluster):
 
     await cluster.until(lambda: cluster.phases()[0] == "Cancelled", 900)
 
+    await cluster.run_for(60)  # The undo of the surge removes the extra pod.
     assert cluster.get_names(kinds.PODS) == pods

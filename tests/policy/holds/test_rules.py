@@ -230,7 +230,7 @@ PERIOD = claim_with_period("1h")
     row("no failure", [], WEB),
     row(
         "a failure",
-        held("said earlier", "12:14:00", "maxWait", ends=WITH_CAUSE, pods=(WEB.key,)),
+        held("said earlier", "12:14:00", "lose its last pod", ends=WITH_CAUSE, pods=(WEB.key,)),
         WEB,
         FAILED_SURGE,
     ),
@@ -280,7 +280,12 @@ def test_a_failed_surge(objects, options, expected):
 
 
 @table(
-    row("a rollout", held("rolling out", "maxWait", ends=WITH_CAUSE), WEB, revision()),
+    row(
+        "a rollout",
+        held("rolling out", "no timeout ends this wait", ends=WITH_CAUSE),
+        WEB,
+        revision(),
+    ),
     row(
         "a misspelled value",
         held("perhaps", ends=BY_USER),
@@ -425,15 +430,22 @@ PAIR = [WEB, replica_set(2)]
     row("a healthy workload", [], PAIR, replica("web-1")),
     row("a last replica may get a second", held("last serving", may_wait=True), PAIR, pending()),
     row("a failing one does not", held("would not come back", may_wait=False), PAIR, crashing()),
-    row("each workload is reported once", held(), PAIR, replica("web-2", on="a"), crashing()),
+    row(
+        "each workload is reported once",
+        held(),
+        PAIR,
+        replica("web-2", on="a"),
+        crashing(age_s=30 * MINUTE),
+    ),
+    row("an hour of failure ends the patience", [], PAIR, replica("web-2", on="a"), crashing()),
     row(
         "a command has lost the other",
-        held("earlier evicted pods", may_wait=False),
+        held("last serving", "unschedulable"),
         PAIR,
         pending(),
         GAVE_UP,
     ),
-    row("which is on this node", held("earlier"), PAIR, crashing(on="a"), GAVE_UP),
+    row("which is on this node", held("would not come back"), PAIR, crashing(on="a"), GAVE_UP),
     row(
         "which only its repair can help",
         [],
@@ -443,10 +455,17 @@ PAIR = [WEB, replica_set(2)]
         host("a", "False"),
         method="repair",
     ),
-    row("or is on another node", held("earlier"), PAIR, crashing(), GAVE_UP, method="repair"),
+    row(
+        "or is on another node",
+        held("would not come back"),
+        PAIR,
+        crashing(),
+        GAVE_UP,
+        method="repair",
+    ),
     row(
         "or is one of two",
-        held("earlier"),
+        held("would not come back"),
         PAIR,
         replica_set(3),
         crashing(on="a"),
@@ -946,12 +965,8 @@ ONCE = {"restartPolicy": "Never"}
 
 @table(
     row("no default deadline", held("no default deadline", ends=BY_USER), FIRST),
-    row(
-        "a limit that is set",
-        held("at most 1h", "move its data", ends=BY_USER),
-        FIRST,
-        settings=LIMITED,
-    ),
+    row("maxWait sets none", held("no default deadline", ends=BY_USER), FIRST, settings=LIMITED),
+    row("a grace period does", held("at most 1h", "move its data", ends=BY_USER), FIRST, PERIOD),
     row("its pod is about to be created", held("shop/data-web-0"), FIRST[1:]),
     row("no pod needs it", [], disk()),
     row("its work will end", held(ends=WITH_CAUSE), FIRST, with_data(spec=ONCE)),
@@ -991,7 +1006,8 @@ ONCE = {"restartPolicy": "Never"}
     row("or is pending", held(), FIRST, with_data(pending), **SAVING),
     row("or is bare", held(), FIRST, with_data(owners=()), **SAVING),
     row("a drain must not lose it", held(ends=BY_USER), FIRST, stage="eviction"),
-    row("unless a limit is set", [], FIRST, stage="eviction", settings=LIMITED),
+    row("even with maxWait", held(ends=BY_USER), FIRST, stage="eviction", settings=LIMITED),
+    row("unless it has a grace period", [], FIRST, PERIOD, stage="eviction"),
     row("or no pod needs it", [], disk(), stage="eviction"),
     row("or another node has it", [], FIRST, disk("data-web-0", "a", "b"), stage="eviction"),
 )
@@ -1049,9 +1065,9 @@ BEING_REMOVED = held("node b, which also has data")
     ),
 )
 def test_one_node_of_a_workload_loses_its_data_at_a_time(objects, options, expected):
-    assert (
-        check("local-data", [FIRST, OVERDUE, objects], options | {"settings": LIMITED}) == expected
-    )
+    periods = [PERIOD, claim_with_period("1h", "m-b", node_name="b")]
+
+    assert check("local-data", [FIRST, OVERDUE, periods, objects], options) == expected
 
 
 def drifted(name, age_s=OLD_S, reason="NodePoolDrifted", **fields):
@@ -1325,7 +1341,7 @@ def test_within_a_command_the_first_node_by_name_loses_its_data_first():
         command(nodes=("a", "0")),
     ]
 
-    assert check("local-data", [FIRST, OVERDUE, earlier], {"settings": LIMITED}) == held("node 0")
+    assert check("local-data", [FIRST, OVERDUE, PERIOD, earlier], {}) == held("node 0")
 
 
 HANDED_OVER = StagedCluster("beside").build_view().node_pool("default")
@@ -1507,7 +1523,19 @@ def test_a_failed_pull_points_to_a_halted_template(objects, options, expected):
 @table(
     row("a serving pod", held("would not come back", "shop/web-1"), WEB),
     row("a broken pod has nothing to lose", [], crashing("web-0")),
-    row("nor has an overdue node a choice", [], WEB, node(annotations=waiting_since(100 * HOUR))),
+    row(
+        "a new replica restarts the patience of an overdue node",
+        held("would not come back", "the wait ends by"),
+        WEB,
+        node(annotations=waiting_since(100 * HOUR)),
+    ),
+    row(
+        "but does not put off its hard end",
+        [],
+        WEB,
+        PERIOD,
+        node(annotations=waiting_since(100 * HOUR)),
+    ),
 )
 def test_a_rollout_leaves_the_pods_of_a_workload_that_fails_on_new_nodes(
     objects, options, expected

@@ -24,6 +24,7 @@ from unmoor.policy.pod_moves import (
     client_waits,
     decision,
     last_replica,
+    patience,
     pdb_turns,
     second_surge,
     surge,
@@ -144,9 +145,9 @@ def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
     if not pod.is_released or move.action is not MoveAction.EVICT:
         return False
     if move.reason is Reason.SURGE_SKIPPED:
-        # Once restored, only a pod with a fallback is evicted. Any other would surge again.
-        has_fallback = surge_eligibility.may_fall_back(view, pod)
-        return has_fallback and surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
+        # Once restored, a pod surges again, unless it has a fallback or its hard end is near.
+        will_go = surge_eligibility.may_fall_back(view, pod) or patience.is_hard_end_near(ctx, pod)
+        return will_go and surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
     # After a scale to zero, no further ready pod will make the PDB allow the eviction.
     is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
     return is_held and surge.find_adopter(view, pod) is not None

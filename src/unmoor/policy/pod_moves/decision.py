@@ -39,6 +39,7 @@ from unmoor.policy.pod_moves import (
     surge_eligibility,
     surge_rule,
 )
+from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
@@ -119,13 +120,17 @@ def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove:
     if kept := failing_successors.check_before_drain(ctx, pod):
         return kept
 
-    if surge_eligibility.will_surge(ctx.view, pod) and ctx.drain.may_surge:
+    will_surge = surge_eligibility.will_surge(ctx.view, pod) and ctx.drain.may_surge
+    if will_surge and not ctx.drain.is_optional:
         return move
     if ctx.successors.has_all_replicas(pod):  # Its pods need not be counted.
         return move
 
     floor = check_floor(ctx, pod)
     if floor is None or floor.holds or floor_waits.will_end(ctx, pod, floor):
+        return move
+    # A surge cannot finish before the drain of another replica's node, which no saving waits for.
+    if will_surge and not floor.replicas.counts[ReplicaState.ON_DELETED_NODE]:
         return move
     return floor_waits.keep(ctx, pod, floor)
 
