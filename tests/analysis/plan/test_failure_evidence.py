@@ -349,7 +349,7 @@ def test_an_invalid_opt_out_is_reported_and_the_hold_names_the_right_value():
     ("items", "nodes"),
     [
         ([annotated(owner("web", 2), OPT_OUT), WEB, STANDBY], 1),
-        ([owner("web", 3, refusal=quota("3", "payroll")), WEB, SECOND], 1),
+        ([owner("web", 8, refusal=quota("3", "payroll")), WEB, *healthy(6)], 1),
         ([owner("web", 2), WEB, crashing("web-1", "spare")], 0),
         ([owner("web", 2), WEB, SECOND, unready("next-0", "spare", PULL, image="web:1")], 0),
     ],

@@ -284,11 +284,15 @@ def test_oversized_lp_is_rejected() -> None:
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_consolidation_never_ends_below_bound(seed: int) -> None:
-    """Commands are applied as planned, regardless of their saving."""
+    """Commands are applied as planned, regardless of their saving and of the workloads' floors."""
     mix = msgspec.structs.replace(build_mix(8, 0), seed=seed)
-    cluster = ProjectedCluster(
-        mix, Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0), KarpenterApi.V1ALPHA5
+    settings = Settings(
+        min_savings_ratio=0.0,
+        workload_move_cooldown_s=0.0,
+        last_replica_wait_s=None,
+        checks_workload_health=False,
     )
+    cluster = ProjectedCluster(mix, settings, KarpenterApi.V1ALPHA5)
     exact, rough = compute_context_bounds(cluster.new_context())
     initial_price = cluster.price_usd_per_h()
     for _ in range(20):

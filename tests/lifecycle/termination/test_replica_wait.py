@@ -256,9 +256,10 @@ def test_smaller_pods_do_not_wait_for_a_kept_replica():
     assert evicted(*command(method="consolidation"), workload("web", 2), large, small) == ["api-1"]
 
 
-def test_the_wait_is_reported_and_times_out_with_a_warning():
-    view, memory, history = make_view(*command(), workload("web", 2), PAIR[1]), None, []
-    for after_s in (1000, 1299, 1300, 1300.01):
+def test_the_wait_is_reported_and_its_timeout_warns_but_keeps_the_last_replica():
+    other = pod("web-1", on="stays", is_ready=False, created_at=at(0))
+    view, memory, history = make_view(*command(), workload("web", 2), other, PAIR[1]), None, []
+    for after_s in (1, 299, 1000, 10_000):
         step = controller.reconcile(view, "b", memory, moment(after_s))
         memory = step.memory
         events = {
@@ -270,12 +271,8 @@ def test_the_wait_is_reported_and_times_out_with_a_warning():
     assert history == [
         ([], {("AwaitingReadyReplica", False)}, ["last_replica_waits_total"]),
         ([], {("AwaitingReadyReplica", False)}, []),
-        (
-            ["web-2"],
-            {("ReadyReplicaTimeout", True)},
-            ["last_replica_timeouts_total", "evictions_below_floor_total"],
-        ),
-        ([], set(), []),
+        ([], {("AwaitingReadyReplica", True)}, []),
+        ([], {("AwaitingReadyReplica", True)}, []),
     ]
 
 

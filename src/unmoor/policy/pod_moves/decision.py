@@ -130,7 +130,8 @@ def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove:
     if floor is None or floor.holds or floor_waits.will_end(ctx, pod, floor):
         return move
     # A surge cannot finish before the drain of another replica's node, which no saving waits for.
-    if will_surge and not floor.replicas.counts[ReplicaState.ON_DELETED_NODE]:
+    counts = floor.replicas.counts
+    if will_surge and not (counts[ReplicaState.ON_DELETED_NODE] + counts[ReplicaState.UNPROTECTED]):
         return move
     return floor_waits.keep(ctx, pod, floor)
 
