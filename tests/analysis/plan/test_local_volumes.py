@@ -37,7 +37,6 @@ from unmoor.sim.apiserver.json_patch import merge
 
 HOUR = 3600
 LATER = "--wait=80h"
-ASKED = settings(maxWait="1h")
 OWN_KEY = "disks.example.com/node"
 OVERDUE = {names.WAITING_SINCE: after(days=-9)}
 DB = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "StatefulSet-db"}
@@ -71,6 +70,12 @@ def drifted(node_names="a", **more):
     return [item for name in node_names for item in member(name, "Drifted", **more)]
 
 
+def limited(items):
+    """Give each NodeClaim a ``terminationGracePeriod``, since no other limit gives up data."""
+    period = {"spec": {"terminationGracePeriod": "1h"}}
+    return [merge(item, period) if item["kind"] == "NodeClaim" else item for item in items]
+
+
 def removed(items, *, hours=0, mode=""):
     """Run only the planner, since the estimates of a whole report would take most of the time."""
     snapshot = load_snapshot(*items, mode=mode)
@@ -87,20 +92,13 @@ def test_three_replicas_keep_their_drifted_nodes_by_default():
     assert "3 nodes stay because the data of a local volume would be lost" in report
 
 
-@pytest.mark.parametrize("limit", ["setting", "same as default", "terminationGracePeriod"])
-def test_a_limit_that_the_user_has_set_takes_only_one_node_of_the_workload(limit):
-    period = {limit: "1h"} if limit == "terminationGracePeriod" else {}
-    hours = 72 if limit == "same as default" else 1
-    config = settings(driftCanary="false", **({} if period else {"maxWait": f"{hours}h"}))
-    items = [drift_pool(), *drifted("abc", **period), *database("abc"), config]
+def test_a_limit_that_the_user_has_set_takes_only_one_node_of_the_workload():
+    config = settings(driftCanary="false")
+    items = limited([drift_pool(), *drifted("abc"), *database("abc"), config])
 
     (command,) = commands(items, "--wait=200h")
 
-    assert (command["nodes"], command["startSeconds"] // HOUR, command["moves"]) == (
-        ["a"],
-        hours,
-        [],
-    )
+    assert (command["nodes"], command["startSeconds"] // HOUR, command["moves"]) == (["a"], 1, [])
     assert risks(command).keys() == {"data-lost", "no-place"}
     assert risks(command)["data-lost"] == (
         "the data of claim shop/data-db-0 is lost with node a, and the pod stays Pending until "
@@ -109,7 +107,7 @@ def test_a_limit_that_the_user_has_set_takes_only_one_node_of_the_workload(limit
 
 
 def test_the_plan_says_that_the_data_is_lost_and_that_the_workload_goes_down():
-    items = [drift_pool(), *drifted(), *database(), ASKED]
+    items = limited([drift_pool(), *drifted(), *database()])
 
     report = read_report(items, "plan", "--at", NOW, LATER, "-v")
 
@@ -120,7 +118,7 @@ def test_the_plan_says_that_the_data_is_lost_and_that_the_workload_goes_down():
 
 
 def test_lost_data_is_in_the_headline_and_a_workload_with_other_replicas_is_not_down():
-    items = [drift_pool(), *drifted("abc"), *database("abc"), ASKED]
+    items = limited([drift_pool(), *drifted("abc"), *database("abc")])
 
     report = read_report(items, "plan", "--at", NOW, "--wait=3h")
 
@@ -133,8 +131,8 @@ def test_lost_data_is_in_the_headline_and_a_workload_with_other_replicas_is_not_
     ("items", "impacts"),
     [
         (drifted(), ["nodes with these pods cannot be removed"]),
-        ([*drifted(), ASKED], []),
-        ([*member("a"), ASKED], ["its local data is lost at the deadline"]),
+        (limited(drifted()), []),
+        (limited(member("a")), ["its local data is lost at the deadline"]),
     ],
     ids=["no deadline", "due", "not due"],
 )
@@ -178,7 +176,8 @@ def test_a_volume_that_karpenter_ignores_goes_only_if_the_user_has_set_a_limit(d
     assert removed(items, hours=80) == []
     assert removed([*items, settings(maxWait="auto")], hours=80) == []
     assert removed([*items, settings(maxWait="Never")], hours=80) == []
-    assert removed([*items, ASKED]) == [["a"]]
+    assert removed([*items, settings(maxWait="1h")], hours=80) == []
+    assert removed(limited(items)) == [["a"]]
 
 
 @pytest.mark.parametrize("condition", ["Drifted", "Expired"])
@@ -190,14 +189,15 @@ def test_a_volume_that_karpenter_keeps_outlasts_every_limit(data, condition):
     }
     node = member("a", condition, labels={OWN_KEY: "disk-7"}, annotations=OVERDUE, **spec)
 
-    assert removed([drift_pool(), *node, *data, ASKED], hours=80, mode="standalone") == []
+    assert removed([drift_pool(), *node, *data], hours=80, mode="standalone") == []
 
 
 def test_a_volume_stays_if_its_pool_has_left_its_zone():
     only_b = drift_pool(requirements=[ON_DEMAND, requirement(names.ZONE, "eu-west-1b")])
 
     assert (
-        removed([only_b, *drifted(), *IGNORED_BY_KARPENTER["with its zone"], ASKED], hours=80) == []
+        removed(limited([only_b, *drifted(), *IGNORED_BY_KARPENTER["with its zone"]]), hours=80)
+        == []
     )
 
 
@@ -244,7 +244,7 @@ def test_expiration_and_repair_keep_the_data_too(method):
     items = [rules, *due_for(method), *database()]
 
     assert removed(items, mode="standalone", hours=80) == []
-    assert removed([*items, ASKED], mode="standalone") == [["a"]]
+    assert removed(limited(items), mode="standalone") == [["a"]]
 
 
 RESTARTING = {
@@ -294,7 +294,7 @@ def test_a_scaled_down_replica_keeps_its_node_until_its_claim_is_deleted(policy,
 def test_a_scaled_down_replica_does_not_stand_in_for_one_that_is_missing():
     """At the limit, node c would also take replica 1, while replica 0 is down."""
     data = database("acc", replicas=2, patches={"a": UNREADY})[:-1]
-    items = [drift_pool(), *member("a"), *drifted("c", annotations=OVERDUE), *data, ASKED]
+    items = limited([drift_pool(), *member("a"), *drifted("c", annotations=OVERDUE), *data])
 
     assert removed(items) == []
 
@@ -348,14 +348,14 @@ def test_an_overdue_node_waits_for_the_other_replicas(patches, expected):
     nodes = [*drifted("ab", annotations=OVERDUE), *member("c")]
 
     assert (
-        removed([drift_pool(), *nodes, *database("abc", patches=patches), ASKED], hours=80)
+        removed(limited([drift_pool(), *nodes, *database("abc", patches=patches)]), hours=80)
         == expected
     )
 
 
 def test_an_overdue_node_waits_while_another_node_of_the_workload_is_deleted():
     leaving = [merge(item, {"metadata": {"deletionTimestamp": NOW}}) for item in member("b")]
-    items = [drift_pool(), *drifted(annotations=OVERDUE), *leaving, *database("ab"), ASKED]
+    items = limited([drift_pool(), *drifted(annotations=OVERDUE), *leaving, *database("ab")])
 
     assert "node b, which also has data of" in read_report(items, "explain", "node/a")
     assert ["a"] not in removed(items, hours=80)
@@ -366,7 +366,7 @@ def test_the_replicas_of_a_custom_controller_go_one_at_a_time():
     patch = {"metadata": {"ownerReferences": [owner | {"controller": True}]}}
     data = database("ab", patches=dict.fromkeys("ab", patch))[1:]
 
-    assert removed([drift_pool(), *drifted("ab"), *data, ASKED], hours=80) == [["a"]]
+    assert removed(limited([drift_pool(), *drifted("ab"), *data]), hours=80) == [["a"]]
 
 
 def test_the_nodes_of_different_workloads_go_together():
@@ -374,11 +374,9 @@ def test_the_nodes_of_different_workloads_go_together():
         *volume("cache", spec_of(LOCAL, term("b"))),
         pod("cache", "b", volumes=[mount("cache")]),
     ]
-    config = settings(maxWait="1h", driftCanary="false")
+    items = [drift_pool(), *drifted("ab"), *database(), *other, settings(driftCanary="false")]
 
-    assert removed([drift_pool(), *drifted("ab"), *database(), *other, config], hours=80) == [
-        ["a", "b"]
-    ]
+    assert removed(limited(items), hours=80) == [["a", "b"]]
 
 
 def test_explain_and_check_give_the_remedy():
@@ -386,12 +384,12 @@ def test_explain_and_check_give_the_remedy():
 
     for report in (read_report(items, "explain", "node/a"), read_report(items, "check")):
         assert "claim shop/data-db-0 has a local volume" in report
-        assert "kubectl delete node a, or set terminationGracePeriod or unmoor.maxWait" in report
+        assert "kubectl delete node a, or set terminationGracePeriod to accept" in report
         assert "Karpenter still deletes" not in report
 
 
 def test_reports_give_a_deadline_that_the_user_has_set():
-    items = [drift_pool(), *drifted(), *database(), ASKED]
+    items = limited([drift_pool(), *drifted(), *database()])
 
     report = json.loads(run(items, "explain", "node/a", "-o", "json"))
 
@@ -429,7 +427,7 @@ def test_check_names_an_expiry_that_is_still_far_away(expire_after):
 
 def test_explain_ignores_the_start_of_a_wait_that_lies_in_the_future():
     future = {names.WAITING_SINCE: after(days=365)}
-    items = [drift_pool(), *drifted(annotations=future), *database(), ASKED]
+    items = limited([drift_pool(), *drifted(annotations=future), *database()])
 
     report = json.loads(run(items, "explain", "node/a", "-o", "json"))
 
@@ -445,19 +443,19 @@ def validate(planned, items, *node_names):
 
 def test_apply_destroys_data_only_as_planned_and_only_with_a_limit():
     items = [drift_pool(), *drifted(annotations=OVERDUE), *database()]
-    planned = plan([*items, ASKED])
+    planned = plan(limited(items))
 
-    assert validate(planned, [*items, ASKED], "a").action == "drift/replace"
+    assert validate(planned, limited(items), "a").action == "drift/replace"
     with pytest.raises(preconditions.PreconditionError, match="no default deadline applies"):
         validate(planned, items, "a")
     planned["commands"][0]["risks"] = []
     with pytest.raises(preconditions.PreconditionError, match="does not say that its data is lost"):
-        validate(planned, [*items, ASKED], "a")
+        validate(planned, limited(items), "a")
 
 
 def test_apply_refuses_to_take_two_nodes_of_a_workload_together():
-    nodes = [drift_pool(), *drifted("ab", annotations=OVERDUE)]
-    config = settings(maxWait="1h", driftCanary="false")
+    nodes = limited([drift_pool(), *drifted("ab", annotations=OVERDUE)])
+    config = settings(driftCanary="false")
     planned = plan([*nodes, pod("db-0", "a"), pod("db-1", "b"), config])
 
     with pytest.raises(preconditions.PreconditionError, match="volumes of the same workload"):
@@ -466,7 +464,7 @@ def test_apply_refuses_to_take_two_nodes_of_a_workload_together():
 
 @pytest.mark.parametrize("source", [LOCAL, HOST_PATH], ids=["local", "hostPath"])
 def test_a_dump_keeps_the_type_of_a_volume(source):
-    items = [drift_pool(), *drifted(annotations=OVERDUE), *database(source=source), ASKED]
+    items = limited([drift_pool(), *drifted(annotations=OVERDUE), *database(source=source)])
 
     assert [command["nodes"] for command in commands(run(items, "dump"))] == [["a"]]
 
