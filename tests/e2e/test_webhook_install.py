@@ -127,13 +127,13 @@ def test_the_account_can_change_only_the_bundle_and_the_wait_of_a_node(plane):
         "/metadata/finalizers": ["example.com/keep"],
     }.items():
         assert "may change only the caBundle" in patch(CONFIGURATION, path, value), path
-    assert patch("node/a", "/metadata/annotations/unmoor.dev~1held-since", "now") == ""
+    assert patch("node/a", "/metadata/annotations/unmoor.dev~1waiting-for", "{}") == ""
     for path, value in {
         "/metadata/annotations/a": "b",
         "/spec/unschedulable": True,
         "/spec/taints": [{"key": "a", "effect": "NoExecute"}],
     }.items():
-        assert "may change only the annotations" in patch("node/a", path, value), path
+        assert "may change only the annotation unmoor.dev/" in patch("node/a", path, value), path
     assert can("patch secret/unmoor-webhook")
     denied = ("delete nodes", "list secrets", "get secret/other", "create secrets")
     assert [*filter(can, (*denied, f"delete {CONFIGURATION}", f"patch {CONFIGURATION}-2"))] == []
@@ -250,7 +250,8 @@ def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(pla
     plane.kubectl("annotate", "node/a", "--overwrite", f"{names.HELD_SINCE}=2027-01-01T00:00:00Z")
 
     assert f"{CONFIGURATION}: delete" in run_command(plane, "uninstall", "--yes")
-    assert "unmoor.dev/held" not in str(plane.get("node/a"))
+    assert names.HELD_SINCE not in str(plane.get("node/a"))
+    assert names.WAITING_FOR not in str(plane.get("node/a"))
     assert plane.get("validatingwebhookconfigurations")["items"] == []
 
     local = ("--address=127.0.0.1", "--metrics-port=0", "--health-port=0", "--webhook-port=0")

@@ -14,13 +14,15 @@ from tests.support.sim.webhook_cluster import (
 from unmoor.lifecycle.effects import Evict
 from unmoor.model import kinds, names
 from unmoor.model.config import settings as config
+from unmoor.policy.drain import waits
 from unmoor.runtime.operator import RESCUE_MODE_KINDS
 from unmoor.sim import fixtures
 from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.kubectl_drain import RETRY_S
 from unmoor.sim.node import pod_start
 
-CORDON_WAIT_S = 600
+CORDON_WAIT_S = 240
+SURGE_TIMEOUT_S = 600
 ONE_MOVE_S = START_S + 3 * RETRY_S
 RESCUE_MODE = {"is_webhook_only": False, "is_rescue_only": True, "watched": RESCUE_MODE_KINDS}
 PARALLEL = {"podManagementPolicy": "Parallel"}
@@ -33,6 +35,11 @@ async def start_on_a(cluster, replicas=1, mode=None, **deployment):
     await cluster.start(**mode or {})
     await cluster.settle(replicas)
     cluster.add_nodes("b")
+
+
+def read_wait(cluster):
+    [wait] = waits.decode(cluster.get_annotations("a")[names.WAITING_FOR]).values()
+    return wait
 
 
 def break_new_pods(cluster, kind=kinds.DEPLOYMENTS):
@@ -67,7 +74,7 @@ async def test_a_cordon_alone_releases_no_pod(cluster):
     await cluster.run_for(60)
 
     assert len(cluster.pods()) == 1
-    assert names.HELD_SINCE not in cluster.get_annotations("a")
+    assert names.WAITING_FOR not in cluster.get_annotations("a")
 
 
 @with_webhook_cluster
@@ -90,14 +97,14 @@ async def test_a_slow_client_removes_the_replaced_pod_itself(cluster):
 
 @pytest.mark.parametrize(("boot_s", "fewest"), [(40, 1), (60, 0)])
 @with_webhook_cluster
-async def test_a_spot_node_is_held_only_within_its_notice(cluster, boot_s, fewest):
+async def test_a_warned_spot_node_is_held_only_within_its_notice(cluster, boot_s, fewest):
     """The pod needs 30 of the 120 seconds to stop."""
     cluster.add_nodes("a")
     cluster.deploy(terminationGracePeriodSeconds=30)
     await cluster.start()
     await cluster.settle(1)
-    spot = {"metadata": {"labels": {"eks.amazonaws.com/capacityType": "SPOT"}}}
-    cluster.server.patch(kinds.NODES.ref("a"), spot)
+    warning = {"key": "aws-node-termination-handler/spot-itn", "effect": "NoSchedule"}
+    cluster.server.patch(kinds.NODES.ref("a"), {"spec": {"taints": [warning]}})
 
     client = cluster.drain("a")
     await cluster.run_for(boot_s)
@@ -166,7 +173,7 @@ async def test_unmoor_undoes_the_failed_surge_of_a_client_that_gives_up(cluster)
     await cluster.until(cluster.list_marked)
 
     client.cancel()
-    await cluster.until(lambda: not cluster.list_marked(), CORDON_WAIT_S + 30)
+    await cluster.until(lambda: not cluster.list_marked(), SURGE_TIMEOUT_S + 30)
     await cluster.run_for(5)
 
     assert [*map(name_of, cluster.pods())] == [old]
@@ -185,7 +192,7 @@ async def test_an_uncordon_restores_the_pod_and_clears_the_wait(cluster, mode):
     [old] = map(name_of, cluster.pods())
     client = cluster.drain("a")
     await cluster.until(lambda: len(cluster.pods()) == 2)
-    assert names.HELD_SINCE in cluster.get_annotations("a")
+    assert names.WAITING_FOR in cluster.get_annotations("a")
     assert list_safe_to_evict(cluster) == [old]
 
     client.cancel()
@@ -195,10 +202,10 @@ async def test_an_uncordon_restores_the_pod_and_clears_the_wait(cluster, mode):
     assert [*map(name_of, cluster.pods())] == [old]
     assert list_safe_to_evict(cluster) == []
     assert not cluster.list_marked()
-    assert cluster.get_annotations("a").keys().isdisjoint({names.HELD_SINCE, names.HELD_WORKLOADS})
+    assert names.WAITING_FOR not in cluster.get_annotations("a")
 
 
-@pytest.mark.parametrize("uncordoned_s", [0, 1, 2 * CORDON_WAIT_S])
+@pytest.mark.parametrize("uncordoned_s", [0, 1, 2 * SURGE_TIMEOUT_S])
 @with_webhook_cluster
 async def test_a_drain_that_is_run_again_keeps_the_floor(cluster, uncordoned_s):
     await start_on_a(cluster, 2)
@@ -239,14 +246,14 @@ async def test_the_standby_continues_the_drain_of_the_leader(cluster, ending):
     await start_on_a(cluster, 2)
     client = cluster.drain("a")
     await cluster.until(cluster.list_marked)
-    since = cluster.get_annotations("a")[names.HELD_SINCE]
+    since = read_wait(cluster).since
 
     await getattr(cluster.replicas.pop("leader"), ending)()
     await cluster.time(client)
 
     assert cluster.fewest == {"web": 2}
     assert not cluster.list_marked()
-    assert cluster.get_annotations("a")[names.HELD_SINCE] == since
+    assert read_wait(cluster).since == since
 
 
 @with_webhook_cluster
@@ -295,18 +302,18 @@ async def test_the_loss_of_the_next_leader_gets_its_own_30_seconds(cluster):
 
 
 @with_webhook_cluster
-async def test_without_room_a_drain_ends_after_ten_minutes_despite_a_restart(cluster):
+async def test_without_room_a_drain_ends_after_four_minutes_despite_a_restart(cluster):
     cluster.add_nodes("a")
     cluster.deploy()
     cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
     await cluster.start()
     await cluster.settle(1)
     client = cluster.drain("a")
-    await cluster.run_for(300)
+    await cluster.run_for(CORDON_WAIT_S / 2)
     await cluster.replicas.pop("leader").stop()
     assert cluster.fewest == {"web": 1}
 
-    assert await cluster.time(client) == pytest.approx(300, abs=2 * RETRY_S)
+    assert await cluster.time(client) == pytest.approx(CORDON_WAIT_S / 2, abs=2 * RETRY_S)
 
     assert len(cluster.pods()) == 1
     assert not cluster.list_marked()
@@ -324,7 +331,7 @@ async def test_without_room_for_an_extra_pod_replicas_move_one_at_a_time(cluster
     await cluster.settle(3)
 
     for node in "abc":
-        assert await cluster.time(cluster.drain(node)) < 2 * ONE_MOVE_S
+        assert await cluster.time(cluster.drain(node)) < CORDON_WAIT_S + ONE_MOVE_S
         cluster.cordon(node, is_cordoned=False)
 
     assert cluster.fewest == {"web": 2}
@@ -354,13 +361,14 @@ async def test_new_pods_that_fail_do_not_lower_the_floor(cluster):
     await cluster.run_for(CORDON_WAIT_S / 2)
     await cluster.replicas.pop("leader").stop()
 
-    await cluster.run_for(CORDON_WAIT_S / 2 - 10)
+    await cluster.run_for(2 * CORDON_WAIT_S)
+
     assert cluster.fewest == {"web": 6}
+    assert not client.done()
+    assert "no pod has become ready on the new pod's node" in cluster.refusals[-1]
 
-    assert await cluster.time(client) < 20
 
-
-# The timed exceptions of unmoor's own drains.
+# Karpenter drains the node.
 
 
 async def start_broken(cluster, replicas, kind):
@@ -386,26 +394,17 @@ def drain_as_karpenter(cluster, node="a"):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("kind", "replicas", "counts"),
-    [
-        (kinds.DEPLOYMENTS, 3, [2, 1, 1]),
-        (kinds.DEPLOYMENTS, 5, [3, 2, 1]),
-        (kinds.STATEFUL_SETS, 5, [3, 3, 3]),
-    ],
+    ("kind", "replicas"),
+    [(kinds.DEPLOYMENTS, 3), (kinds.DEPLOYMENTS, 5), (kinds.STATEFUL_SETS, 5)],
 )
 @with_webhook_cluster
-async def test_a_broken_workload_leaves_a_deleted_node_but_stays_up(
-    cluster, kind, replicas, counts
-):
+async def test_a_pod_that_was_broken_before_the_drain_lowers_no_floor(cluster, kind, replicas):
     await start_broken(cluster, replicas, kind)
     drain_as_karpenter(cluster)
 
-    seen = []
-    for wait_s in (300, 600, 700):
-        await cluster.run_for(wait_s)
-        seen.append(cluster.fewest["web"])
+    await cluster.run_for(900)
 
-    assert seen == counts
+    assert cluster.fewest == {"web": replicas - 1}
 
 
 @pytest.mark.slow
@@ -421,7 +420,7 @@ async def test_a_workload_that_breaks_in_karpenter_s_drain_keeps_its_floor(clust
 
 
 @with_webhook_cluster
-async def test_the_setting_last_replica_wait_lets_one_pod_go_each_time(cluster):
+async def test_the_setting_last_replica_wait_lets_only_one_pod_go_below_the_floor(cluster):
     settings = {
         "metadata": {"name": config.CONFIG_MAP_NAME},
         "data": {config.LAST_REPLICA_WAIT: "2m"},
@@ -436,8 +435,8 @@ async def test_the_setting_last_replica_wait_lets_one_pod_go_each_time(cluster):
         await cluster.run_for(100)
         seen.append(cluster.fewest["web"])
 
-    assert seen == [3, 2, 1]
-    assert config.LAST_REPLICA_WAIT in cluster.events("EvictionNotHeld")[0]
+    assert seen == [3, 2, 2]
+    assert "its wait has ended" in cluster.events("EvictionNotHeld")[0]
 
 
 # Several nodes are drained at once.
@@ -456,19 +455,16 @@ async def test_drains_at_once_never_rely_on_the_same_spare_pod(cluster, kind, re
     await cluster.settle(replicas)
     cluster.add_nodes("d")
 
-    assert await cluster.time(*map(cluster.drain, "abc")) < CORDON_WAIT_S / 2
+    assert await cluster.time(*map(cluster.drain, "abc")) < CORDON_WAIT_S
 
     assert cluster.fewest == {"web": floor}
 
 
 @pytest.mark.parametrize(
-    ("ending", "pause_s", "is_admitted"),
-    [(None, 60, False), ("stop", 60, False), ("kill", 60, False), ("stop", 610, True)],
+    ("ending", "pause_s"), [(None, 60), ("stop", 60), ("kill", 60), ("stop", 610)]
 )
 @with_webhook_cluster
-async def test_a_drain_inherits_the_count_of_an_operator_for_a_while(
-    cluster, ending, pause_s, is_admitted
-):
+async def test_a_drain_inherits_the_count_of_an_operator(cluster, ending, pause_s):
     """The operator never replaces the first member, and the first node is gone."""
     cluster.add_nodes("a", "b", "c")
     owner = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "db"}
@@ -487,7 +483,7 @@ async def test_a_drain_inherits_the_count_of_an_operator_for_a_while(
 
     cluster.cordon("b")
 
-    assert await cluster.evict(*cluster.pods(on="b")) is is_admitted
+    assert not await cluster.evict(*cluster.pods(on="b"))
 
 
 @with_webhook_cluster
@@ -533,14 +529,13 @@ async def test_an_eviction_that_a_pdb_keeps_refusing_leaves_the_spare_pod_to_oth
         await cluster.run_for(RETRY_S)
         assert not await cluster.evict(guarded)
 
-    assert names.HELD_SINCE not in cluster.get_annotations("a")
     assert await cluster.evict(other)
 
     cluster.server.delete(ref)
     await cluster.run_for(RETRY_S)
     assert not await cluster.evict(guarded)
     await cluster.run_for(RETRY_S)
-    assert names.HELD_SINCE in cluster.get_annotations("a")
+    assert read_wait(cluster).is_held
     await cluster.time(cluster.drain("a"))
     assert cluster.fewest == {"web": 2}
 
@@ -572,7 +567,7 @@ async def test_a_request_that_is_not_part_of_a_drain_changes_nothing(
 
     assert not get_refusal(response)
     assert cluster.pods() == [pod]
-    assert names.HELD_SINCE not in cluster.get_annotations("a")
+    assert names.WAITING_FOR not in cluster.get_annotations("a")
 
 
 @with_webhook_cluster
@@ -609,4 +604,4 @@ async def test_an_observer_admits_everything_and_records_the_downtime(cluster):
     assert "until its replacement is ready" in cluster.events("EvictionWouldBeHeld")[0]
     down_s = int(re.search(r"Deployment default/web .* no ready pod for (\d+)s", downtime)[1])
     assert down_s == pytest.approx(START_S, abs=2)  # It is sampled every second.
-    assert names.HELD_SINCE not in cluster.get_annotations("a")
+    assert names.WAITING_FOR not in cluster.get_annotations("a")

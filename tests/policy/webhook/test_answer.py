@@ -1,5 +1,6 @@
 """The webhook's answer to the eviction of ``web-0`` from node ``a``."""
 
+import msgspec
 import pytest
 
 from tests.support import builders
@@ -35,20 +36,29 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.drain import drainers
+from unmoor.policy.drain.waits import Wait
 from unmoor.policy.webhook import answer
 from unmoor.policy.webhook.answer import Result
 
 ADMITTED, HELD, GAVE_WAY = Result.ADMITTED, Result.HELD, Result.GAVE_WAY
 IGNORED = None
 SINGLE = [deployment(), replica()]
+KINDS = ("Deployment", "StatefulSet")
 SPOT = {names.CAPACITY_TYPE: names.SPOT}
+AZURE = {"provider_id": "azure:///a"}
+AZURE_SPOT = AZURE | {"labels": SPOT}
 BESIDE = {"is_beside": True}
 KARPENTER, AUTOSCALER = names.KARPENTER_DISRUPTED, names.TO_BE_DELETED
 
 
+def encode_waits(held_s, asked_s=5):
+    wait = Wait(ago(held_s), asked_at=ago(asked_s), is_held=True)
+    return msgspec.json.encode({f"{kind} shop/web": wait for kind in KINDS}).decode()
+
+
 def marked(*taints, held_s=None, annotations=None, name="a", **fields):
     """Return a node with these taints, or else a cordon. ``held_s`` is the age of its wait."""
-    wait = {} if held_s is None else {names.HELD_SINCE: rfc3339(ago(held_s))}
+    wait = {} if held_s is None else {names.WAITING_FOR: encode_waits(held_s)}
     fields = {"is_cordoned": not taints, "annotations": wait | (annotations or {})} | fields
     return host(name, fields.pop("ready", "True"), HOUR, *taints, **fields)
 
@@ -96,23 +106,23 @@ def warning(age_s, name="warning", uid=None):
 
 def recordoned(age_s):
     taint = {"key": names.UNSCHEDULABLE, "effect": "NoSchedule", "timeAdded": rfc3339(ago(age_s))}
-    return edit(marked(held_s=HOUR), spec={"taints": [taint]})
+    earlier = {names.WAITING_FOR: encode_waits(HOUR, asked_s=2 * age_s)}
+    return edit(marked(annotations=earlier), spec={"taints": [taint]})
 
 
 @table(
     row("no sign", IGNORED),
     row("unreachable", IGNORED, marked(ready="Unknown")),
     row("opted out", IGNORED, marked(KARPENTER, annotations={names.WEBHOOK: "false"})),
-    row("cordon", HELD, marked(held_s=599)),
-    row("cordon after ten minutes", GAVE_WAY, marked(held_s=600)),
-    row("longer wait", HELD, marked(held_s=600), settings={"unmoor.webhookCordonWait": "1h"}),
+    row("cordon", HELD, marked(held_s=239)),
+    row("cordon after its patience", HELD, marked(held_s=600)),
     row("a later cordon", HELD, recordoned(60)),
     row("malformed wait", HELD, marked(annotations={names.HELD_SINCE: "2020-01-01"})),
-    row("malformed owners", HELD, marked(held_s=5, annotations={names.HELD_WORKLOADS: "{"})),
+    row("malformed record", HELD, marked(annotations={names.WAITING_FOR: "{"})),
     row("autoscaler", HELD, marked(AUTOSCALER, held_s=89)),
-    row("autoscaler's last retries", GAVE_WAY, marked(AUTOSCALER, held_s=90, is_cordoned=True)),
+    row("autoscaler's last retries", HELD, marked(AUTOSCALER, held_s=90, is_cordoned=True)),
     row("Karpenter", HELD, marked(KARPENTER, held_s=71 * HOUR), deleted_claim(71 * HOUR)),
-    row("Karpenter after maxWait", GAVE_WAY, marked(KARPENTER, held_s=72 * HOUR)),
+    row("Karpenter after maxWait", HELD, marked(KARPENTER, held_s=72 * HOUR)),
     row(
         "no maxWait",
         HELD,
@@ -124,8 +134,10 @@ def recordoned(age_s):
     row("unstamped deadline", GAVE_WAY, marked(KARPENTER), claim_with_period(deleted_at=ago(3570))),
     row("spot", HELD, marked(KARPENTER, labels=SPOT), deleted_claim(79)),
     row("end of the notice", GAVE_WAY, marked(KARPENTER, labels=SPOT), deleted_claim(80)),
-    row("cordoned spot", GAVE_WAY, marked(held_s=80, labels=SPOT)),
-    row("short notice", GAVE_WAY, marked(labels=SPOT, provider_id="azure:///a")),
+    row("cordoned spot", HELD, marked(held_s=80, labels=SPOT)),
+    row("cordoned spot on Azure", HELD, marked(held_s=80, labels=SPOT, provider_id="azure:///a")),
+    row("short notice", HELD, marked(KARPENTER, **AZURE_SPOT), deleted_claim(4, **AZURE)),
+    row("its end", GAVE_WAY, marked(KARPENTER, **AZURE_SPOT), deleted_claim(5, **AZURE)),
     row("warning taint", GAVE_WAY, marked("aws-node-termination-handler/spot-itn", held_s=80)),
     row("recorded warning", GAVE_WAY, node_claim(annotations={names.RECLAIM_AT: rfc3339(at(40))})),
     row(
@@ -162,7 +174,7 @@ MEMBERS = [replica(kind="StatefulSet"), unready(kind="StatefulSet")]
 @table(
     row("own eviction", ADMITTED, seen=seen(QueryKind.EVICTION_IN_FLIGHT, "web-0")),
     row("another client", HELD),
-    row("another client, after ten minutes", GAVE_WAY, marked(disruption="now", held_s=600)),
+    row("another client, after ten minutes", HELD, marked(disruption="now", held_s=600)),
     row("another client, after a spot warning", GAVE_WAY, warning(80)),
     row("another process's pending or past command", HELD, identity=WEBHOOK_ONLY),
     row("another process's drain", ADMITTED, in_command(names.DRAINING), identity=WEBHOOK_ONLY),
@@ -187,6 +199,11 @@ def test_a_command_of_unmoor_is_not_held_twice(objects, options, expected):
     assert get_result([*IN_COMMAND, *MEMBERS, *objects], options) is expected
 
 
+def broken_for(age_s):
+    since = {"type": "Ready", "status": "False", "lastTransitionTime": rfc3339(ago(age_s))}
+    return edit(crashing("web-3"), status={"conditions": [since]})
+
+
 NEW_NODE = host("b", "True", 60)
 QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
 
@@ -195,7 +212,8 @@ QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
     row("spare replica", ADMITTED, deployment(4), replicas(4)),
     row("no spare replica", HELD, deployment(4), replicas(3), unready("web-3")),
     row("spare despite a broken pod", ADMITTED, deployment(8), replicas(7), crashing("web-7")),
-    row("at the floor with a broken pod", HELD, deployment(4), replicas(3), crashing("web-3")),
+    row("at the floor with a broken pod", HELD, deployment(4), replicas(3), broken_for(HOUR - 1)),
+    row("broken for an hour", GAVE_WAY, deployment(4), replicas(3), broken_for(HOUR)),
     row("member", ADMITTED, QUORUM),
     row("second member", HELD, QUORUM, seen=seen(QueryKind.ADMITTED_EVICTION, "web-1", 29)),
     row("retry", ADMITTED, QUORUM, seen=seen(QueryKind.ADMITTED_EVICTION, "web-0")),
@@ -208,7 +226,7 @@ QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
     row("others under Karpenter", ADMITTED, QUORUM, marked(KARPENTER, name="b", deleted_at=ago(5))),
     row("others on a warned node", HELD, QUORUM, marked(KARPENTER, name="b", labels=SPOT)),
     row("others on a cordoned spot node", ADMITTED, QUORUM, marked(name="b", labels=SPOT)),
-    row("others on a drained spot node", HELD, QUORUM, marked(name="b", labels=SPOT, held_s=5)),
+    row("others on a drained spot node", ADMITTED, QUORUM, marked(name="b", labels=SPOT, held_s=5)),
     row("deleted node", HELD, deployment(2), replicas(2), marked(KARPENTER, deleted_at=ago(5))),
     row("released", HELD, deployment(), released(), unready()),
     row("replaced", ADMITTED, deployment(), released(), replica("web-1", 30)),
@@ -241,11 +259,11 @@ def drifted(age_s):
 
 
 @table(
-    row("not drifted", ADMITTED),
-    row("broken before the drift", ADMITTED, drifted(60)),
+    row("not drifted", GAVE_WAY),
+    row("broken before the drift", HELD, drifted(60)),
     row("broken since the drift", HELD, drifted(72 * HOUR)),
 )
-def test_a_broken_workload_leaves_a_deleted_node_unless_drift_may_be_why(
+def test_a_sick_member_ends_the_patience_unless_the_canary_has_yet_to_pass(
     objects, options, expected
 ):
     broken = [deployment(4), replicas(3), crashing("web-3"), marked(KARPENTER, deleted_at=ago(5))]
@@ -257,7 +275,7 @@ def test_a_broken_workload_leaves_a_deleted_node_unless_drift_may_be_why(
     ("objects", "cause"),
     [
         (SINGLE, "pod shop/web-0 keeps running until its replacement is ready on another node"),
-        ([stateful_set(2), MEMBERS], "until another replica of StatefulSet shop/web is ready;"),
+        ([stateful_set(2), MEMBERS], "until another replica of StatefulSet shop/web is ready on a"),
         ([QUORUM, unready(kind="StatefulSet")], "StatefulSet shop/web must keep its majority"),
         (
             [deployment(), released(), replica("web-1", 30), NEW_NODE, local_service()],
@@ -265,12 +283,18 @@ def test_a_broken_workload_leaves_a_deleted_node_unless_drift_may_be_why(
         ),
         (
             [stateful_set(2), replicas(2, "StatefulSet"), NEW_NODE, local_service()],
-            "is ready on a node that is in the load balancer;",
+            "that node must also be in the load balancer;",
         ),
     ],
     ids=["surge", "last replica", "majority", "surge, load balancer", "replica, load balancer"],
 )
-def test_a_refusal_gives_the_cause_the_end_and_the_remedy(objects, cause):
+def test_a_refusal_gives_the_cause_and_the_remedy(objects, cause):
     remedy = "kubectl annotate --overwrite node a unmoor.dev/webhook=false"
 
-    assert get_answer([marked(held_s=60), objects], {}) == Like(cause, rfc3339(at(540)), remedy)
+    assert get_answer([marked(held_s=60), objects], {}) == Like(cause, "keep retrying", remedy)
+
+
+def test_a_refusal_names_the_hard_end():
+    given = get_answer([SINGLE, marked(KARPENTER), ending_in(580)], {})
+
+    assert given == Like(f"until {rfc3339(at(540))} at most")

@@ -125,7 +125,9 @@ class WebhookCluster:
             self.server.create(ref, body)
 
     def deploy(self, app="web", replicas=1, kind=kinds.DEPLOYMENTS, *, spec=None, **pod_spec):
-        pod = fixtures.pod_template(app, {"sim.unmoor.dev/start-seconds": str(START_S)}, **pod_spec)
+        """``start_s`` is the time that its pods need to start, and the rest is their spec."""
+        start = {"sim.unmoor.dev/start-seconds": str(pod_spec.pop("start_s", START_S))}
+        pod = fixtures.pod_template(app, start, **pod_spec)
         self.create(fixtures.workload(kind, app, "default", pod, replicas=replicas, **spec or {}))
 
     async def settle(self, ready):
