@@ -72,3 +72,16 @@ async def test_the_drain_of_a_deleted_node_keeps_the_floor(cluster):
     await cluster.until(lambda: node not in cluster.get_names(kinds.NODES), 500)
 
     assert cluster.fewest_ready == 3
+
+
+@with_cluster(BESIDE)
+async def test_a_scale_up_during_a_command_does_not_lower_the_floor(cluster):
+    _, [node] = await start(cluster, 2, "old")
+    cluster.annotate(kinds.NODES.ref(node), {names.REPLACE: "true"})
+    await cluster.until(lambda: len(cluster.pods()) > 2, 600)
+
+    cluster.server.patch(kinds.DEPLOYMENTS.ref("web", "default"), {"spec": {"replicas": 4}})
+    cluster.add_node("spare")
+    await cluster.until(lambda: node not in cluster.get_names(kinds.NODES), 600)
+
+    assert cluster.fewest_ready == 2

@@ -196,17 +196,22 @@ async def test_a_member_waits_for_one_whose_node_is_rebooting(cluster):
     assert cluster.fewest == {"db": 1}
 
 
+@pytest.mark.parametrize("taint", [None, names.KARPENTER_DISRUPTED])
+@pytest.mark.parametrize("surge", [None, "best-effort"])
 @with_webhook_cluster
-async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(cluster):
+async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(cluster, surge, taint):
     cluster.deploy()
+    cluster.server.patch(WEB, {"metadata": {"annotations": {names.SURGE: surge}}})
     await start_on_a(cluster, 1)
     [replica_set] = cluster.server.list(kinds.REPLICA_SETS).items
     quota = {"metadata": {"annotations": {"sim.unmoor.dev/pod-quota": "1"}}}
     cluster.server.patch(kinds.REPLICA_SETS.ref(name_of(replica_set), "default"), quota)
     await cluster.run_for(5)
 
+    if taint:
+        cluster.server.patch(NODE, {"spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}})
     cluster.drain("a")
-    await cluster.until(lambda: not cluster.count_ready(), CORDON_WAIT_S)
+    await cluster.until(lambda: not cluster.count_ready(), ELEVEN_MINUTES_S)
 
     # The old pod uses the quota for the 10 seconds that it needs to stop.
     await cluster.until(cluster.count_ready, 2 * 10 + START_S)
@@ -246,7 +251,11 @@ async def test_parallel_drains_move_slow_members_one_at_a_time(cluster):
 @with_webhook_cluster
 async def test_members_that_start_more_slowly_than_the_patience_move_in_turn(cluster, replicas):
     cluster.deploy("db", replicas, start_s=360, **MEMBERS)
-    await start_on_a(cluster, replicas)
+    cluster.add_nodes("a")
+    await cluster.run_for(360)
+    await cluster.start("leader")
+    await cluster.settle(replicas)
+    cluster.add_nodes("b")
 
     assert await drain_for(cluster, (replicas - 1) * 400)
 
