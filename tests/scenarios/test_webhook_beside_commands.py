@@ -18,7 +18,8 @@ SLOW_START = {START_SECONDS: "30"}
 
 async def start(cluster, replicas, *claims):
     """Spread ``web`` over the nodes of these claims. Return the refusals and the nodes."""
-    refusals = register(cluster.server, lambda: [cluster.process.controller.webhook])
+    on_review = cluster.checker.judge.record_review
+    refusals = register(cluster.server, lambda: [cluster.process.controller.webhook], on_review)
     cluster.has_webhook = True
     cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
     cluster.annotate(POOL, {names.SURGE_BY_DEFAULT: "true"})

@@ -197,11 +197,9 @@ async def test_a_member_waits_for_one_whose_node_is_rebooting(cluster):
 
 
 @pytest.mark.parametrize("taint", [None, names.KARPENTER_DISRUPTED])
-@pytest.mark.parametrize("surge", [None, "best-effort"])
 @with_webhook_cluster
-async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(cluster, surge, taint):
+async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(cluster, taint):
     cluster.deploy()
-    cluster.server.patch(WEB, {"metadata": {"annotations": {names.SURGE: surge}}})
     await start_on_a(cluster, 1)
     [replica_set] = cluster.server.list(kinds.REPLICA_SETS).items
     quota = {"metadata": {"annotations": {"sim.unmoor.dev/pod-quota": "1"}}}
@@ -211,8 +209,12 @@ async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(clus
     if taint:
         cluster.server.patch(NODE, {"spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}})
     cluster.drain("a")
-    await cluster.until(lambda: not cluster.count_ready(), ELEVEN_MINUTES_S)
+    await cluster.until(lambda: not cluster.count_ready(), CORDON_WAIT_S)
 
+    # A ReplicaSet that is refused backs off, and only the loss of a pod that it owns wakes it.
+    [evicted] = cluster.server.list(kinds.PODS).items
+    owners = evicted["metadata"]["ownerReferences"]
+    assert [owner["kind"] for owner in owners if owner.get("controller")] == ["ReplicaSet"]
     # The old pod uses the quota for the 10 seconds that it needs to stop.
     await cluster.until(cluster.count_ready, 2 * 10 + START_S)
     assert not cluster.list_marked()

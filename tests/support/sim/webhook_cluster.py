@@ -16,6 +16,7 @@ from unmoor.app.webhook.registration import build_webhook
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.config import settings as config
+from unmoor.model.core.admission_review import decode_request
 from unmoor.runtime.operator import WEBHOOK_MODE_KINDS, OperatorOptions
 from unmoor.runtime.ports import ApiError, Unreachable, build_eviction_body
 from unmoor.sim import fixtures
@@ -53,8 +54,11 @@ def get_refusal(response):
     return "" if response["allowed"] else response["status"]["message"]
 
 
-def register(server, list_webhooks):
-    """Have each eviction reviewed by the next of the webhooks. Return the list of refusals."""
+def register(server, list_webhooks, on_review=None):
+    """Have each eviction reviewed by the next of the webhooks. Return the list of refusals.
+
+    ``on_review`` receives the namespace and the name of each pod that gets an answer.
+    """
     turns, refusals = count(), []
 
     async def review(body):
@@ -62,6 +66,9 @@ def register(server, list_webhooks):
             raise Unreachable("no endpoints available")
         response = await webhooks[next(turns) % len(webhooks)].review(body)
         refusals.extend(filter(None, [get_refusal(response)]))
+        if on_review:
+            request = decode_request(body)
+            on_review(request.namespace, request.name)
         return response
 
     server.webhooks.in_process.append((build_webhook({}), review))
