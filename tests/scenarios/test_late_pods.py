@@ -3,19 +3,20 @@
 A rolling update keeps its floor for ever if its new pods fail, so that is the right value here.
 """
 
-from datetime import datetime
-
 import pytest
+from msgspec.structs import replace
 
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, with_cluster
 from unmoor.model import kinds, names
-from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
+from unmoor.model.moment import HOUR, MINUTE, add_seconds
+from unmoor.policy.drain import waits
 from unmoor.policy.drift import rollout
 from unmoor.sim import fixtures
 from unmoor.sim.node.pod_start import CRASH_LOOP, IMAGE_PULL, LOCK, STUCK, UNREADY
 
 pytestmark = pytest.mark.slow
 SETTINGS = {"timing__drainPollInterval": "15s", "unmoor__startupDelay": "0s"}
+SHORT_WAIT = {"unmoor__maxWait": "8m"}
 
 
 async def start(cluster, pods, *nodes, **settings):
@@ -46,16 +47,18 @@ def deploy_members(cluster, name="db", replicas=3):
 
 def list_waiting(cluster):
     nodes = map(cluster.truth.typed, cluster.get_all(kinds.NODES))
-    return [node for node in nodes if names.WAITING_SINCE in node.metadata.annotations]
+    return [node for node in nodes if waits.read(node)]
 
 
 async def end_waits(cluster):
     """Move the start of each wait back, since three simulated days would take too long."""
     await cluster.until(lambda: list_waiting(cluster), HOUR)
     for node in list_waiting(cluster):
-        since = datetime.fromisoformat(node.metadata.annotations[names.WAITING_SINCE])
-        earlier = {names.WAITING_SINCE: rfc3339(add_seconds(since, -73 * HOUR))}
-        cluster.annotate(kinds.NODES.ref(node.name), earlier)
+        earlier = {
+            cause: replace(wait, since=add_seconds(wait.since, -73 * HOUR))
+            for cause, wait in waits.read(node).items()
+        }
+        cluster.annotate(kinds.NODES.ref(node.name), waits.build_annotations(node, earlier))
 
 
 def find_halt(cluster):
@@ -69,7 +72,7 @@ def is_replaced(cluster):
 
 
 def list_notes(cluster):
-    return {v.hold.note for v in cluster.verdicts if v.hold and "does not end" in v.hold.note}
+    return {v.hold.note for v in cluster.verdicts if v.hold and "no timeout ends" in v.hold.note}
 
 
 @pytest.mark.parametrize("reason", [CRASH_LOOP, IMAGE_PULL, UNREADY])
@@ -100,7 +103,7 @@ async def test_a_canary_that_is_paused_while_its_pods_fail_halts(cluster):
     await cluster.until(lambda: cluster.events("RolloutHalted"), MINUTE)
 
 
-@pytest.mark.parametrize("settings", [{}, {"unmoor__maxWait": "8m"}], ids=["default", "set"])
+@pytest.mark.parametrize("settings", [{}, SHORT_WAIT], ids=["default", "set"])
 @pytest.mark.parametrize("replicas", [1, 3])
 @with_cluster(BESIDE_MODEL)
 async def test_the_end_of_a_wait_takes_no_pod_for_a_bad_image(cluster, replicas, settings):
@@ -124,11 +127,10 @@ async def test_a_broken_workload_loses_one_pod_and_its_neighbor_none(cluster):
     cluster.deploy("broken", replicas=3, cpu="100m")
     deploy_members(cluster)
     cluster.deploy("other", cpu="100m")
-    await start(cluster, 7, "one")
+    await start(cluster, 7, "one", **SHORT_WAIT)
     break_new_pods(cluster, "broken", CRASH_LOOP)
     change_image(cluster)
 
-    await end_waits(cluster)
     await cluster.run_for(HOUR)
 
     assert not cluster.events("RolloutHalted")
@@ -137,18 +139,17 @@ async def test_a_broken_workload_loses_one_pod_and_its_neighbor_none(cluster):
 
 
 @with_cluster(BESIDE_MODEL)
-async def test_the_default_wait_does_not_end_for_an_image_that_cannot_be_pulled(cluster):
-    cluster.deploy("gone", cpu="100m")
+async def test_no_wait_ends_for_an_image_that_cannot_be_pulled(cluster):
+    cluster.deploy("gone", replicas=3, cpu="100m")
     cluster.deploy("other", cpu="100m")
-    await start(cluster, 2, "one")
+    await start(cluster, 4, "one", **SHORT_WAIT)
     break_new_pods(cluster, "gone", IMAGE_PULL)
     change_image(cluster)
 
-    await end_waits(cluster)
-    await cluster.run_for(30 * MINUTE)
+    await cluster.run_for(45 * MINUTE)
 
-    assert cluster.fewest_ready == 2
-    assert "no new pod can be created or pull its image" in cluster.events("SurgeFailed")
+    assert cluster.fewest_ready == 4
+    assert "no new pod can be created, or get its image" in cluster.events("SurgeFailed")
 
 
 @with_cluster(BESIDE_MODEL)
@@ -159,8 +160,9 @@ async def test_a_user_can_overrule_a_halt_that_a_lock_may_have_caused(cluster):
     await cluster.until(lambda: cluster.events("RolloutHalted"), 14 * MINUTE)
     assert "fix the template; otherwise the workload is at fault" in cluster.events("RolloutHalted")
     await cluster.until(lambda: cluster.phases() == ["Cancelled"], 14 * MINUTE)
+    assert f"deployment/web {names.SURGE}=false" in cluster.events("SurgeFailed")
 
-    await end_waits(cluster)
+    cluster.annotate(kinds.DEPLOYMENTS.ref("web", "default"), {names.SURGE: "false"})
     cluster.annotate(POOL, {names.RESUME_ROLLOUT: cluster.last_command.name})
 
     await cluster.until(lambda: is_replaced(cluster) and cluster.count_ready() == 1, HOUR)
@@ -181,30 +183,33 @@ async def test_a_halt_ends_when_other_pods_work_on_the_template(cluster):
 
 
 @with_cluster(BESIDE_MODEL)
-async def test_a_leader_whose_standbys_are_never_ready_moves_when_its_wait_ends(cluster):
+async def test_a_leader_whose_standbys_are_never_ready_needs_its_annotation(cluster):
     cluster.deploy(replicas=3, cpu="100m", annotations={LOCK: UNREADY})
-    await start(cluster, 1, "one")
+    await start(cluster, 1, "one", **SHORT_WAIT)
     await cluster.run_for(6 * MINUTE)
     change_image(cluster)
 
-    await end_waits(cluster)
+    await cluster.run_for(20 * MINUTE)
+    assert not cluster.commands
+    assert f"{names.WORKLOAD_PROTECTION}=false" in cluster.events("BlocksNodeReplacement")
 
+    cluster.annotate(kinds.DEPLOYMENTS.ref("web", "default"), {names.WORKLOAD_PROTECTION: "false"})
     await cluster.until(lambda: is_replaced(cluster) and cluster.count_ready() == 1, HOUR)
     assert not cluster.events("RolloutHalted")
 
 
 @with_cluster(BESIDE_MODEL)
 async def test_a_wait_is_forgotten_when_its_workload_recovers(cluster):
-    cluster.deploy(replicas=2, cpu="100m")
-    await start(cluster, 2, "one")
+    cluster.deploy(replicas=3, cpu="100m")
+    await start(cluster, 3, "one")
     break_new_pods(cluster, "web", CRASH_LOOP)
-    cluster.scale("web", 3)
+    cluster.scale("web", 4)
     await cluster.run_for(2 * MINUTE)
     change_image(cluster)
     [node] = await cluster.until(lambda: list_waiting(cluster))
-    assert node.metadata.annotations[names.WAITING_FOR] == '{"Deployment default/web":0}'
+    assert list(waits.read(node)) == ["Deployment default/web"]
 
     cluster.annotate(kinds.NODES.ref(node.name), {names.DO_NOT_DISRUPT: "true"})
-    cluster.scale("web", 2)
+    cluster.scale("web", 3)
 
     await cluster.until(lambda: not list_waiting(cluster))

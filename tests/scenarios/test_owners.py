@@ -1,4 +1,4 @@
-"""Drift keeps the floor of Argo Rollouts and of unknown owners, and follows a scale-in."""
+"""Commands keep the floor of Argo Rollouts and of unknown owners, and follow a scale-in."""
 
 from contextlib import asynccontextmanager
 from math import inf
@@ -8,7 +8,8 @@ import pytest
 from tests.support.analysis.applications import owned_by
 from tests.support.sim.custom_owner import CustomOwner
 from tests.support.sim.simulated_cluster import BESIDE, LONG_DRAINS, with_cluster
-from unmoor.model import kinds
+from unmoor.model import kinds, names
+from unmoor.model.disruption import NOT_RECOVERED
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.sim import fixtures
 
@@ -78,34 +79,63 @@ async def test_a_scale_in_is_no_failed_recovery(cluster, replicas):
 
 @pytest.mark.parametrize("replicas", [3, 5])
 @with_cluster(BESIDE)
-async def test_a_stopped_operator_keeps_its_majority(cluster, replicas):
+async def test_a_stopped_operator_keeps_its_floor(cluster, replicas):
     async with drift(cluster, replicas) as owner:
         owner.delay_s = inf
         await cluster.run_for(45 * MINUTE)
-        assert cluster.fewest_ready == replicas // 2 + 1
+        assert cluster.fewest_ready == replicas - 1
 
         owner.delay_s = 0
         await cluster.until(lambda: "Succeeded" in cluster.phases(), HOUR)
-        assert cluster.fewest_ready == replicas // 2 + 1
+        assert cluster.fewest_ready == replicas - 1
 
 
-@pytest.mark.parametrize("replicas", [pytest.param(3, marks=pytest.mark.soak_slow)])
+@pytest.mark.parametrize(("replicas", "fewest"), [(5, 3), (3, 2), (2, 1)])
 @with_cluster(BESIDE)
-async def test_the_last_pod_of_an_owner_that_replaces_none_goes_after_four_hours(cluster, replicas):
-    async with drift(cluster, replicas) as owner:
+async def test_the_end_of_a_wait_costs_a_stopped_operator_neither_its_majority_nor_its_last_pod(
+    cluster, replicas, fewest
+):
+    cluster.add_pool(disruption={"consolidateAfter": "Never", "budgets": [{"nodes": "100%"}]})
+    cluster.add_node("old")
+    async with CustomOwner(cluster, replicas).running() as owner:
         owner.delay_s = inf
-        await cluster.run_for(4 * HOUR - MINUTE)
-        assert cluster.count_ready() == 1
+        await cluster.start(**LONG_DRAINS, unmoor__maxWait="5m")
+        # Unlike drift, a replacement on request does not also wait for a canary.
+        cluster.annotate(kinds.NODES.ref("old"), {names.REPLACE: "true"})
+        await cluster.run_for(HOUR)
 
-        await cluster.until(lambda: "Succeeded" in cluster.phases(), 5 * MINUTE)
+        assert cluster.fewest_ready == fewest
+        assert "Succeeded" not in cluster.phases()
 
 
 @with_cluster(BESIDE)
-async def test_a_command_does_not_wait_long_for_a_pod_that_is_never_replaced(cluster):
+async def test_consolidation_takes_only_one_member_while_the_operator_is_down(cluster):
+    cluster.add_pool(disruption={"consolidateAfter": "0s", "budgets": [{"nodes": "100%"}]})
+    cluster.add_node("old")
+    async with CustomOwner(cluster, 3).running() as owner:
+        owner.delay_s = inf
+        await cluster.start(**LONG_DRAINS)
+        await cluster.until(lambda: cluster.count_ready() == 2, HOUR)
+        await cluster.run_for(HOUR)
+        await cluster.process.kill()
+        cluster.process = None
+        await cluster.start(**LONG_DRAINS)
+        await cluster.run_for(4 * HOUR)
+
+        assert cluster.fewest_ready == 2
+        assert "its owner has not replaced 1 evicted pod" in cluster.events("DeprovisioningBlocked")
+
+        owner.delay_s = 0
+        await cluster.until(lambda: "Succeeded" in cluster.phases(), HOUR)
+        assert (cluster.fewest_ready, cluster.count_ready()) == (2, 3)
+
+
+@with_cluster(BESIDE)
+async def test_a_command_ends_and_reports_a_pod_that_is_never_replaced(cluster):
     async with drift(cluster, 2) as owner:
         await cluster.until(lambda: cluster.count_ready() == 1)
         await cluster.until(lambda: cluster.count_ready() == 2)
         owner.delay_s = inf
-        await cluster.until(lambda: cluster.phases() == ["Succeeded"], 5 * MINUTE)
+        await cluster.until(lambda: cluster.phases() == ["Succeeded"], 12 * MINUTE)
 
-        assert list_outcomes(cluster) == [("Succeeded", "")]
+        assert list_outcomes(cluster) == [("Succeeded", NOT_RECOVERED)]

@@ -6,7 +6,7 @@ from tests.support.e2e.karpenter import requirement
 from tests.support.lifecycle.beside import release
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import names
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PODS
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.policy.soft_taints.ranks import read_ranks
 from unmoor.sim.node.kubelet import STOP_SECONDS
 
@@ -153,6 +153,8 @@ async def test_repair_avoids_a_zone_that_is_down_but_does_not_wait_for_it(cluste
 async def take_dead_nodes(cluster, down_s):
     """Let one wave take two dead nodes under a budget of one. Their zones are not down."""
     await build(cluster, ["a0", "b0", "c0", "c1"])
+    # The workload's floor would keep the healthy nodes, and here only the budget may do that.
+    cluster.annotate(DEPLOYMENTS.ref("web", "default"), {names.WORKLOAD_PROTECTION: "false"})
     before = get_pods(cluster)
     stop(cluster, ["a0", "b0"], down_s)
     await cluster.run_for(400)

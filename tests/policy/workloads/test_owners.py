@@ -11,6 +11,7 @@ from tests.support.policy.tables import (
     mounting,
     moved,
     named,
+    node,
     replica,
     replica_set,
     row,
@@ -21,6 +22,7 @@ from tests.support.policy.tables import (
 )
 from unmoor.model.argo_rollout import Rollout
 from unmoor.model.core.workload import StatefulSet
+from unmoor.policy.drain import waits
 from unmoor.policy.pod_moves import decision
 from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
@@ -148,12 +150,13 @@ def test_the_revisions_of_a_rollout_share_its_limit():
     assert not is_evicted(objects, evicting=[replica("next-0")])
 
 
-@pytest.mark.parametrize(("ready", "expected"), [(4, True), (5, False)])
-def test_a_drain_without_a_disruption_waits_for_the_missing_pod(ready, expected):
-    view = build_view(objects := custom(4))
-    drain = VoluntaryDrain(
-        view.node("a"), "drain", builders.at(-10), [moved("web", ready, "Cluster")]
-    )
+@pytest.mark.parametrize(("replicas", "expected"), [(4, True), (5, False)])
+def test_a_drain_without_a_disruption_waits_for_the_missing_pod(replicas, expected):
+    wait = waits.Wait(builders.at(-10), asked_at=builders.at(-5), replicas=replicas)
+    record = waits.build_annotations(node("a"), {"Cluster shop/web": wait})
+    cordoned = edit(node("a"), metadata={"annotations": record}, spec={"unschedulable": True})
+    view = build_view(objects := [*custom(4), cordoned])
+    drain = VoluntaryDrain(view.node("a"), "drain", builders.at(-10))
 
     move = decision.decide(MoveContext(view, drain, builders.moment()), objects[0])
 
