@@ -268,12 +268,14 @@ async def test_a_stuck_rollout_keeps_its_floor_but_not_its_node(cluster):
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)
-async def test_a_member_that_fails_on_its_own_volume_does_not_stop_a_rollout(cluster):
+async def test_a_member_that_fails_on_its_own_volume_delays_a_rollout_by_an_hour(cluster):
     template = fixtures.pod_template("web", {START_SECONDS: "20"}, **apart(names.HOSTNAME))
     ref, members = fixtures.stateful_set("web", "default", 5, template)
     members["spec"]["podManagementPolicy"] = "Parallel"
     cluster.create(fixtures.storage_class(), (ref, members))
-    old = await provision(cluster, 5)
+    # The sick member cannot show that the new template works, so another pod must.
+    add_workload(cluster, 1, name="neighbour")
+    old = await provision(cluster, 6, **LONG_DRAINS)
     sick = kinds.PODS.ref("web-1", "default")
 
     def keep_failing():
@@ -287,9 +289,12 @@ async def test_a_member_that_fails_on_its_own_volume_does_not_stop_a_rollout(clu
     await cluster.run_for(15 * MINUTE)
     drift(cluster)
 
-    await cluster.until(keep_failing, 30 * MINUTE)
-    await cluster.until(lambda: cluster.count_ready() == 4)
-    assert cluster.fewest_ready == 3
+    end_s = cluster.now_s() + 40 * MINUTE
+    await cluster.until(lambda: keep_failing() or cluster.now_s() >= end_s, 45 * MINUTE)
+    assert cluster.fewest_ready == 4 + 1
+    await cluster.until(keep_failing, 90 * MINUTE)
+    await cluster.until(lambda: cluster.count_ready() == 4 + 1)
+    assert cluster.fewest_ready == 3 + 1
 
 
 @with_cluster(BESIDE)
