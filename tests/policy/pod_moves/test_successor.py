@@ -317,7 +317,7 @@ MEMBERS = [replica(kind="StatefulSet"), stateful_set(3)]
     row("unreachable", ["NOT_SERVING"], PEER, host("b", "Unknown")),
     row("NotReady", ["UNRELIABLE"], PEER, host("b", "False")),
     row("between its crashes", ["UNRELIABLE"], flapping()),
-    row("its node is gone", ["UNPROTECTED"], replica("web-1", on="gone")),
+    row("its node is gone", ["NOT_SERVING"], replica("web-1", on="gone")),
     row("its node is deleted", ["UNPROTECTED"], PEER, DELETED),
     row("its node is interrupted", ["UNPROTECTED"], PEER, draining("b"), INTERRUPTED),
     row("deleted during a command", ["ON_DELETED_NODE"], PEER, draining("b", deleted_at=at(0))),

@@ -43,7 +43,7 @@ class ReplicaState(IntEnum):
     UNPROTECTED = auto()
     """Its node is interrupted, or is drained by something that ignores the floor."""
     NOT_SERVING = auto()
-    """It is Ready, but in a shifted zone or on an unreachable node."""
+    """It is Ready, but in a shifted zone or on a node that is unreachable or gone."""
     UNRELIABLE = auto()
     """It keeps crashing, or its node is NotReady."""
     NEWLY_READY = auto()
@@ -143,10 +143,9 @@ def get_state(view: View, pod: Pod, min_ready_s: int, moment: Moment) -> Replica
         return ReplicaState.STARTING if is_starting else ReplicaState.BROKEN
     if is_being_evicted(view, pod, moment):
         return ReplicaState.EVICTED
-    if not workload_health.is_serving(view, pod):
+    node = view.node(pod.node_name)
+    if node is None or not workload_health.is_serving(view, pod):
         return ReplicaState.NOT_SERVING
-    if (node := view.node(pod.node_name)) is None:
-        return ReplicaState.UNPROTECTED
     is_node_removed = leaving_nodes.is_losing_pods(view, node)
     if is_node_removed and last_replica.may_go_at_any_time(view, pod):
         return ReplicaState.UNPROTECTED

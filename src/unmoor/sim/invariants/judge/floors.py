@@ -54,7 +54,9 @@ def _list_floors(facts: EvictionFacts) -> Iterator[Floor]:
     if _moves_with_others(facts):
         yield Floor(0, "a shared volume or a gang")
     if _has_returned(facts):
-        may_stall = not (facts.drain.may_return or facts.has_patience_ended)
+        # A pod that becomes ready on the same node again is no progress, and restarts nothing.
+        has_stalled = facts.latest_s - facts.drain.since_s >= facts.patience_s
+        may_stall = not (facts.drain.may_return or has_stalled)
         yield Floor(facts.majority if may_stall else 0, "its pods return to the node")
 
 
