@@ -12,19 +12,17 @@ pytestmark = pytest.mark.slow
 PRIORITY = kinds.PRIORITY_CLASSES.ref("web"), {"metadata": {"name": "web"}, "value": 1}
 
 
-async def _expect_one_command(cluster):
-    """Return the name of the only command, which took one pod, and survives a restart."""
+async def _expect_one_eviction(cluster, cause):
+    """Check that only one pod is evicted, even after a restart, and that events name the cause."""
     await cluster.until(lambda: any(c.phase.is_final for c in cluster.commands.values()))
     await cluster.run_for(2 * TIMEOUT_S)
     await cluster.start()
     await cluster.run_for(TIMEOUT_S)
 
-    moving = [command for command in cluster.commands.values() if command.moved]
-    assert (len(moving), cluster.count_ready()) == (1, REPLICAS - 1)
+    assert (len(cluster.truth.evicted), cluster.count_ready()) == (1, REPLICAS - 1)
     kept = next(pod.node_name for pod in cluster.view.sorted(kinds.PODS) if pod.is_ready)
     events = cluster.list_events("DeprovisioningBlocked", kept)
-    assert any("has 4 of 5 pods ready; fix the workload" in event for event in events), events
-    return moving[0].name
+    assert any(cause in event for event in events), events
 
 
 @with_cluster(STANDALONE)
@@ -35,7 +33,7 @@ async def test_expiration_stops_while_admission_refuses_new_pods_and_then_goes_o
     cluster.server.delete(PRIORITY[0])
     for claim in cluster.view.sorted(kinds.NODE_CLAIMS):
         cluster.server.patch(kinds.object_ref(claim), {"spec": {"expireAfter": "1s"}})
-    await _expect_one_command(cluster)
+    await _expect_one_eviction(cluster, "no PriorityClass with name web was found")
 
     cluster.create(PRIORITY)
     await cluster.until(lambda: not old & fleet.get_nodes(cluster), 2400)
@@ -48,9 +46,10 @@ async def test_drift_without_a_canary_stops_at_crashing_pods_even_if_the_command
 ):
     await fleet.start(cluster, unmoor__driftCanary="false")
     fleet.edit(cluster, "bad", **CRASHING)
-    name = await _expect_one_command(cluster)
+    await _expect_one_eviction(cluster, "has not become ready within")
 
-    cluster.server.delete(kinds.DISRUPTIONS.ref(name))
+    for name in cluster.get_names(kinds.DISRUPTIONS):
+        cluster.server.delete(kinds.DISRUPTIONS.ref(name))
     await cluster.run_for(2 * TIMEOUT_S)
 
     assert cluster.count_ready() == REPLICAS - 1
