@@ -3,7 +3,6 @@
 import pytest
 
 from tests.support.lifecycle.rollout_pool import (
-    FULL_QUOTA,
     SHORT,
     add_nodes,
     annotate,
@@ -20,7 +19,7 @@ from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
-from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.node.kubelet import READY
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
@@ -133,27 +132,22 @@ async def test_a_denied_patch_does_not_keep_a_drifted_node(cluster, message):
 
 
 @pytest.mark.parametrize(
-    ("replicas", "fault", "max_wait", "left"),
-    [
-        ((1, 1), {STUCK: "Unready"}, "72h", "a"),
-        ((1, 1), {STUCK: "Unready"}, "2m", ""),
-        ((1,), {STUCK: "Unready"}, "2m", "a"),
-    ],
+    ("replicas", "max_wait"),
+    [((1, 1), "72h"), ((1, 1), "2m"), ((1,), "2m")],
     ids=["proven", "wait-ends", "unproven"],
 )
 @with_cluster(BESIDE)
-async def test_the_surge_on_a_lone_node_fails(cluster, replicas, fault, max_wait, left):
+async def test_the_surge_on_a_lone_node_fails(cluster, replicas, max_wait):
     """``tests/policy/pod_moves/test_decision.py`` has the other causes of a failure."""
     await add_nodes(cluster, "a", replicas)
-    annotate(cluster, "a0", fault)
+    annotate(cluster, "a0", {STUCK: "Unready"})
     await roll(cluster, unmoor__maxWait=max_wait)
     await cluster.until(lambda: cluster.events("SurgeFailed"))
     assert cluster.fewest_ready == len(replicas)
 
     await cluster.run_for(5 * MINUTE)
 
-    assert list_old(cluster) == left
-    assert (cluster.fewest_ready == len(replicas)) is bool(left)
+    assert (list_old(cluster), cluster.fewest_ready) == ("a", len(replicas))
     await cluster.until(lambda: not has_released_pod(cluster))
 
 
@@ -171,9 +165,9 @@ async def test_a_pod_that_keeps_its_replacement_out_of_the_only_zone_is_evicted(
     await cluster.until(cluster.count_ready)
 
 
-@pytest.mark.parametrize(("annotations", "left"), [({}, ""), ({names.SURGE: "true"}, "a")])
+@pytest.mark.parametrize("annotations", [{}, {names.SURGE: "true"}])
 @with_cluster(BESIDE)
-async def test_a_stuck_rollout_keeps_the_node_until_the_wait_ends(cluster, annotations, left):
+async def test_a_stuck_rollout_keeps_its_single_replica_after_the_wait(cluster, annotations):
     """The other node is the canary, without which no wait would end."""
     await add_nodes(cluster, "b")
     cluster.add_node("a")
@@ -188,7 +182,7 @@ async def test_a_stuck_rollout_keeps_the_node_until_the_wait_ends(cluster, annot
     await cluster.run_for(2 * MINUTE)
     assert not any(c.nodes[0].name == "a" for c in cluster.commands.values())
     await cluster.run_for(8 * MINUTE)
-    assert (list_old(cluster), cluster.count_ready()) == (left, 2)
+    assert (list_old(cluster), cluster.count_ready()) == ("a", 2)
 
 
 @with_cluster(BESIDE)
@@ -212,14 +206,14 @@ async def test_consolidation_leaves_a_pod_whose_surge_fails(cluster):
     cluster.add_node("a")
     cluster.deploy()
     await cluster.until(cluster.count_ready)
-    annotate(cluster, "web", {REFUSE_PODS: FULL_QUOTA})
+    annotate(cluster, "web", {REFUSE_PODS: "the webhook is down"})
     cluster.set_conditions(NODE_CLAIMS.ref("a"), "Consolidatable")
     cluster.watch_ready()
 
     await cluster.start(timing__uncordonCooldown="20s", unmoor__workloadMoveCooldown="0s")
 
     await cluster.until(lambda: cluster.phases().count("Cancelled") == 2, 30 * MINUTE)
-    assert "exceeded quota" in cluster.events("SurgeFailed")
+    assert "the webhook is down" in cluster.events("SurgeFailed")
     assert (list_old(cluster), cluster.fewest_ready) == ("a", 1)
 
 
@@ -271,12 +265,13 @@ async def test_the_controller_is_killed_during_a_surge(cluster, down_s):
 @with_cluster(BESIDE)
 async def test_a_rollout_ends_under_a_full_quota(cluster):
     await add_nodes(cluster, "ab")
-    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    annotate(cluster, "a0", {POD_QUOTA: "1"})
 
     await roll(cluster)
 
     await expect_done(cluster)
-    assert "exceeded quota" in cluster.events("SurgeFailed")
+    assert "a quota or a topology constraint had no room" in cluster.events("SurgeSkipped")
+    await cluster.until(lambda: cluster.count_ready() == 2, MINUTE)
 
 
 @with_cluster(BESIDE)

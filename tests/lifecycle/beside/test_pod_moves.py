@@ -3,7 +3,6 @@
 import pytest
 
 from tests.support.lifecycle.rollout_pool import (
-    FULL_QUOTA,
     SHORT,
     add_nodes,
     annotate,
@@ -150,7 +149,7 @@ async def test_one_failure_does_not_use_up_the_attempt_of_another_pod(cluster):
     await cluster.until(lambda: cluster.events("SurgeFailed"))
 
     annotate(cluster, "a0", {REFUSE_PODS: None})
-    annotate(cluster, "a1", {REFUSE_PODS: FULL_QUOTA})
+    annotate(cluster, "a1", {REFUSE_PODS: "the webhook is down"})
 
     await cluster.until(lambda: "pod default/a1" in cluster.events("SurgeFailed"))
     assert (list_old(cluster), cluster.fewest_ready) == ("a", 2)
@@ -158,7 +157,7 @@ async def test_one_failure_does_not_use_up_the_attempt_of_another_pod(cluster):
 
 @pytest.mark.parametrize("state", ["Unready", "CrashLoopBackOff"])
 @with_cluster(BESIDE)
-async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
+async def test_a_lock_keeps_the_node_until_its_annotation_is_set(cluster, state):
     await add_nodes(cluster, "a", ())
     await add_lock_holder(cluster, state)
     cluster.watch_ready()
@@ -171,6 +170,10 @@ async def test_a_lock_keeps_the_node_until_the_wait_ends(cluster, state):
     cluster.annotate(POOL, {names.RESUME_ROLLOUT: cluster.last_command.name})
     assert cluster.fewest_ready == 1
     assert "deployment/web unmoor.dev/surge=false" in cluster.events("SurgeFailed")
+    await cluster.run_for(4 * MINUTE)
+    assert (list_old(cluster), cluster.fewest_ready) == ("a", 1)
+
+    annotate(cluster, "web", {names.SURGE: "false"})
     await expect_replaced(cluster, 1, 4 * MINUTE)
 
 

@@ -19,7 +19,7 @@ from unmoor.model.moment import MINUTE
 from unmoor.policy.drift.rollout import find_halt
 from unmoor.policy.holds.replicas import name_halted_pool
 from unmoor.policy.pod_moves.successor import Successors
-from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
+from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 
 pytestmark = pytest.mark.slow
@@ -87,16 +87,10 @@ async def test_one_broken_workload_does_not_halt_a_proven_template(cluster, brok
 
 
 @pytest.mark.parametrize(
-    ("fault", "left"),
-    [
-        ({STUCK: "Unready"}, "a"),
-        ({REFUSE_PODS: FULL_QUOTA}, ""),
-        ({REFUSE_PODS: "the webhook is down"}, "a"),
-    ],
-    ids=["lock", "quota", "webhook"],
+    "fault", [{STUCK: "Unready"}, {REFUSE_PODS: "the webhook is down"}], ids=["lock", "webhook"]
 )
 @with_cluster(BESIDE)
-async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault, left):
+async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault):
     await add_nodes(cluster, "abc")
     annotate(cluster, "a0", fault)
     edit_template(cluster, "true")
@@ -106,7 +100,7 @@ async def test_after_a_failed_surge_the_other_nodes_go_first(cluster, fault, lef
     assert cluster.count_ready() == 3
     await cluster.run_for(5 * MINUTE)
 
-    assert (list_old(cluster), cluster.count_ready()) == (left, 2 + len(left))
+    assert (list_old(cluster), cluster.count_ready()) == ("a", 3)
     # Until a second canary has run, a lock looks like a bad image.
     assert bool(cluster.events("RolloutHalted")) is (STUCK in fault)
     view = cluster.view.freeze()
@@ -168,15 +162,14 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
 @with_cluster(BESIDE)
 async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
     await add_nodes(cluster, "ab")
-    annotate(cluster, "a0", {REFUSE_PODS: FULL_QUOTA})
+    annotate(cluster, "a0", {POD_QUOTA: "1"})
     edit_template(cluster, "true")
     await cluster.start(unmoor__surge="all")
     await cluster.until(lambda: cluster.events("Surging"))
 
-    await cluster.until(lambda: "exceeded quota" in cluster.events("SurgeFailed"), 20)
+    await cluster.until(lambda: "a quota" in cluster.events("SurgeSkipped"), 20)
 
-    await cluster.until(lambda: list_old(cluster) == "a", MINUTE)
-    assert cluster.count_ready() == 2
+    await cluster.until(lambda: "a" not in list_old(cluster) and cluster.count_ready() == 2, MINUTE)
 
 
 @with_cluster(BESIDE)

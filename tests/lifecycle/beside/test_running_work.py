@@ -2,12 +2,15 @@
 
 from datetime import datetime, timedelta
 
+import msgspec
 import pytest
 
 from tests.support.sim.simulated_cluster import BESIDE, LONG_DRAINS, POOL, with_cluster
 from unmoor.model import names
+from unmoor.model.core.node import Node
 from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, EVENTS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import rfc3339
+from unmoor.policy.drain import waits
 from unmoor.sim import fixtures
 from unmoor.sim.node.kubelet import RUN_SECONDS
 
@@ -84,8 +87,8 @@ async def test_the_wait_ends_at_the_deadline_across_a_restart(cluster):
 
 
 def get_start(cluster):
-    meta = cluster.server.get(NODES.ref("old"))["metadata"]
-    return meta.get("annotations", {}).get(names.WAITING_SINCE)
+    start = waits.get_start(msgspec.convert(cluster.server.get(NODES.ref("old")), Node))
+    return start and rfc3339(start)
 
 
 def set_pause(cluster, scope, value):

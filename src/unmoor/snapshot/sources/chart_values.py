@@ -16,7 +16,7 @@ KEYS = {
     *("karpenter", "logLevel", "mode", "nodeSelector", "observe", "podAnnotations", "podLabels"),
     *("prices", "priorityClassName", "prometheus", "prometheusRule", "redfish", "replicas"),
     *("resources", "serviceMonitor", "settings", "settingsName", "surge", "tolerations"),
-    *("deadline", "networkPolicy", "uiPort", "webhook"),
+    *("crd", "deadline", "networkPolicy", "uiPort", "webhook"),
 }
 """The top-level values of the chart, which is not installed with the package."""
 
