@@ -167,9 +167,10 @@ async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
     await cluster.start(unmoor__surge="all")
     await cluster.until(lambda: cluster.events("Surging"))
 
-    await cluster.until(lambda: "a quota" in cluster.events("SurgeSkipped"), 20)
+    await cluster.until(lambda: "a" not in list_old(cluster), 20)
 
-    await cluster.until(lambda: "a" not in list_old(cluster) and cluster.count_ready() == 2, MINUTE)
+    await cluster.until(lambda: cluster.count_ready() == 2, MINUTE)
+    assert not cluster.events("SurgeFailed")
 
 
 @with_cluster(BESIDE)

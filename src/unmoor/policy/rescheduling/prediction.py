@@ -138,7 +138,7 @@ class DrainPrediction:
     def rejection(self) -> RemovalRejection | None:
         """Why the drain must not begin: it would not finish, or a pod would stay Pending.
 
-        A saving is also no reason to take a workload down.
+        A workload's floor stops a drain just as its PDB does.
         """
         for key in list_stranded_pods(self._moved_first):
             message = f"pod {'/'.join(key)} would stay Pending if it were evicted to make room"
@@ -210,7 +210,7 @@ class DrainPrediction:
     def _held(self) -> RemovalRejection | None:
         if self._request.is_forced:
             return None
-        return self.deadlock or (self.outage if self._request.is_cost_driven else None)
+        return self.deadlock or self.outage
 
     @cached_property
     def _replica_waits(self) -> PdbLookup | None:
