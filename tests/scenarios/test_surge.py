@@ -164,7 +164,7 @@ async def test_a_pod_that_never_becomes_ready_is_undone_and_the_node_backs_off(c
 
 @pytest.mark.slow
 @with_cluster(V1ALPHA5, BESIDE)
-async def test_without_the_annotation_a_repair_evicts_at_the_end_of_its_wait(cluster):
+async def test_without_the_annotation_no_timeout_takes_a_single_replica(cluster):
     await add_single_replica(cluster, {}, has_pdb=False)
     cluster.configure(unmoor__surge="all", unmoor__maxWait="1m")
     keep_new_pods_unready(cluster)
@@ -172,23 +172,34 @@ async def test_without_the_annotation_a_repair_evicts_at_the_end_of_its_wait(clu
     await cluster.until(lambda: list_node_events(cluster, "SurgeFailed"))
     assert cluster.fewest_ready == 1
 
-    await cluster.until(lambda: not has_old_node(cluster))
+    await cluster.run_for(300)
 
-    assert (
-        len(list_node_events(cluster, "SurgeFailed"))
-        == len(list_node_events(cluster, "SurgeSkipped"))
-        == 1
-    )
+    assert has_old_node(cluster)
+    assert cluster.fewest_ready == 1
+    assert not list_node_events(cluster, "SurgeSkipped")
 
 
 @with_cluster(V1ALPHA5, BESIDE)
 async def test_best_effort_evicts_at_the_timeout(cluster):
     await add_single_replica(cluster, {names.SURGE: "best-effort"}, has_pdb=False)
-    await start_slow_surge(cluster)
+    keep_new_pods_unready(cluster)
+    cluster.annotate(get_old_node(cluster), {names.REPLACE: "true"})
 
     await cluster.until(lambda: not has_old_node(cluster))
 
     assert len(list_node_events(cluster, "SurgeSkipped")) == len(cluster.pods()) == 1
+
+
+@with_cluster(BESIDE)
+async def test_best_effort_keeps_the_pod_while_the_canary_has_not_passed(cluster):
+    await add_single_replica(cluster, {names.SURGE: "best-effort"}, has_pdb=False)
+    await start_slow_surge(cluster)
+
+    await cluster.until(lambda: list_node_events(cluster, "SurgeFailed"))
+
+    (event,) = list_node_events(cluster, "SurgeFailed")
+    assert "the pool's canary has not passed" in event
+    assert not list_node_events(cluster, "SurgeSkipped")
 
 
 @with_cluster(V1ALPHA5, BESIDE)
@@ -379,18 +390,18 @@ async def test_a_pod_that_is_refused_for_a_while_does_not_fail_the_surge(cluster
 
 
 @with_cluster(V1ALPHA5, BESIDE)
-async def test_best_effort_restores_the_pod_if_its_release_has_closed_the_pdb(cluster):
+async def test_best_effort_keeps_a_pod_whose_successor_cannot_be_created(cluster):
     await add_single_replica(cluster, {names.SURGE: "best-effort"})
     spec = {"minAvailable": None, "maxUnavailable": 1}
     cluster.server.patch(kinds.PDBS.ref("web", "default"), {"spec": spec})
     edit_template(cluster, {"spec": {"priorityClassName": "missing"}})
     make_due(cluster)
 
-    await cluster.until(lambda: not has_old_node(cluster))
+    await cluster.until(lambda: list_node_events(cluster, "SurgeFailed"))
 
-    (event,) = list_node_events(cluster, "SurgeSkipped")
+    (event,) = list_node_events(cluster, "SurgeFailed")
     assert "its replacement cannot be created" in event
-    assert not list_node_events(cluster, "SurgeFailed")
+    assert not list_node_events(cluster, "SurgeSkipped")
 
 
 @with_cluster(BESIDE)

@@ -240,7 +240,8 @@ def _find_reservation_notice(view: View, node: Node) -> _Notice | None:
         # Webhook mode reads no node classes, so a deletion without a known reason may be the end.
         is_in_block = node.metadata.labels.get(names.RESERVATION_TYPE) == names.CAPACITY_BLOCK
         start = deleted_at if is_in_block and not _is_voluntary(view, node) else None
-    return start and _Notice(add_seconds(start, capacity_blocks.NOTICE_S), capacity_blocks.NOTICE_S)
+    notice_s = capacity_blocks.NOTICE_S
+    return _Notice(add_seconds(start, notice_s), notice_s) if start else None
 
 
 @memoize(kinds.EVENTS)
