@@ -128,6 +128,9 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
         )
         return SurgeDecision(is_annotated, mistake, keeps_node=True)
     blocker = _find_blocker(view, pod)
+    if blocker is None and may_fall_back(view, pod):
+        # Otherwise a surge that was undone for lack of room would start again at once.
+        return SurgeDecision(is_annotated, _find_lack_of_room(view, pod))
     is_best_effort = annotation is not None and annotation.value == BEST_EFFORT
     return SurgeDecision(
         is_annotated,
