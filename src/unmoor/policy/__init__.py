@@ -20,9 +20,9 @@ checks it while it runs. A package imports only from those in the rows below its
 | ``expiration`` | when an aging node is due |
 | ``schedules`` | when windows and paces let nodes go |
 | ``budgets`` | how many nodes of a pool may go at once |
+| ``webhook`` | whether another client's eviction is admitted |
 | ``drift`` | which nodes have drifted, and the canary, waves and halts of their rollout |
 | ``jobs`` | which pods have work that an eviction would lose |
-| ``webhook`` | whether another client's eviction is admitted |
 | ``pod_moves`` | whether a pod is evicted, surges or waits |
 | ``workloads`` | what a pod belongs to, and whether its workload is healthy |
 | ``drain`` | the order and the deadline of a drain, and what PDBs allow |

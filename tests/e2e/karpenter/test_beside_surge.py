@@ -190,11 +190,11 @@ async def expect_eviction_despite_a_full_quota(web):
 
     await web.expect_moved()
 
-    assert "exceeded quota" in await web.expect_event("SurgeSkipped")
+    assert "had no room for an extra pod" in await web.expect_event("SurgeSkipped")
 
 
 @case
-async def best_effort_surge_reopens_its_pdb(web):
+async def best_effort_surge_falls_back_under_a_full_quota(web):
     await web.deploy(surge="best-effort", pdb={"maxUnavailable": 1})
     await expect_eviction_despite_a_full_quota(web)
 

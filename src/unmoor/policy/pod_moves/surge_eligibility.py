@@ -132,6 +132,8 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
         # Otherwise a surge that was undone for lack of room would start again at once.
         return SurgeDecision(is_annotated, _find_lack_of_room(view, pod))
     is_best_effort = annotation is not None and annotation.value == BEST_EFFORT
+    if is_best_effort and not blocker and may_fall_back(view, pod):
+        blocker = _find_lack_of_room(view, pod)
     return SurgeDecision(
         is_annotated,
         obstacle=blocker,
@@ -200,7 +202,7 @@ def _get_scope(view: View, pod: Pod) -> SurgeScope:
 
 def has_fallback(view: View, pod: Pod) -> bool:
     """Return whether the pod's Deployment may have one pod away if its surge is prevented."""
-    return may_fall_back(view, pod, min_replicas=2)
+    return get_annotation(view, pod) is None and may_fall_back(view, pod, min_replicas=2)
 
 
 def may_fall_back(view: View, pod: Pod, min_replicas: int = 1) -> bool:
@@ -210,7 +212,8 @@ def may_fall_back(view: View, pod: Pod, min_replicas: int = 1) -> bool:
         return False
     pdbs = pdb_bypass.get_binding_pdbs(view, pod)
     allows_eviction = all(_allows_eviction(pdb, replicas) for pdb in pdbs)
-    return allows_eviction and get_annotation(view, pod) is None
+    annotation = get_annotation(view, pod)
+    return allows_eviction and (annotation is None or annotation.value == BEST_EFFORT)
 
 
 def _allows_eviction(pdb: PodDisruptionBudget, replicas: int) -> bool:
