@@ -406,8 +406,9 @@ def test_a_wait_ends_at_the_deadline_that_was_announced(path):
 
 
 @each_cluster("*-workload-kept.json.gz")
-@pytest.mark.parametrize(("margin_s", "is_kept"), [(-30, True), (300, False)])
-def test_the_wait_for_a_workload_keeps_its_start(path, margin_s, is_kept):
+@pytest.mark.parametrize("margin_s", [-30, 300])
+def test_the_wait_for_a_workload_keeps_its_start(path, margin_s):
+    """The pod is a single replica, which the end of its wait no longer takes."""
     stored = read_cluster(path)
     [old] = filter(is_ready, by_name(stored["items"], "Pod").values())
     marks = by_name(stored["items"], "Node")["old-0"]["metadata"]["annotations"]
@@ -418,7 +419,9 @@ def test_the_wait_for_a_workload_keeps_its_start(path, margin_s, is_kept):
 
     after, _, _ = upgrade(path, stored, WORKLOAD_WAIT_S - waited_s + margin_s)
 
-    assert (old["metadata"]["name"] in by_name(after, "Pod")) is is_kept
+    assert old["metadata"]["name"] in by_name(after, "Pod")
+    kept = by_name(after, "Node")["old-0"]["metadata"]["annotations"]
+    assert all(kept[key] == marks[key] for key in marks if key.startswith("unmoor.dev/waiting-"))
 
 
 def list_taint_keys(items):

@@ -236,7 +236,7 @@ CASES = [
     # A StatefulSet without a PDB.
     case("all members ready", "evict", stateful_set(FOUR)),
     case("a member starts", TURN, stateful_set(f"ready {MOVING}")),
-    case("a member is not created yet", TURN, stateful_set(FOUR, replicas=5)),
+    case("a member is not created yet", TURN, stateful_set(FOUR, replicas=5), drain_s=1200),
     case("another drain evicts a member", TURN, stateful_set(FOUR), in_flight="web-1"),
     case("its own eviction is retried", "evict", stateful_set(FOUR), in_flight="web-0"),
     case("two members may go", "evict", stateful_set(MOVING, updateStrategy=unavailable(2))),

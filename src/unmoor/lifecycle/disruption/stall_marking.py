@@ -32,7 +32,8 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
     timeout_s = workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
-    if marked is None and moment.mono >= memory.progressed_at + timeout_s:
+    idle_s = moment.mono - memory.progressed_at
+    if marked is None and idle_s >= view.settings.timing.drain_stall_timeout_s:
         # A pod that waits for its turn has advanced if another drain has moved a replica.
         turn_at = moment.mono - moment.since_s(_get_last_turn(view, command, moment))
         memory = msgspec.structs.replace(memory, progressed_at=max(memory.progressed_at, turn_at))
