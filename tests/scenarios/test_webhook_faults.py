@@ -63,6 +63,22 @@ async def test_a_later_drain_still_gets_the_surge_that_a_pdb_needs(cluster):
     assert cluster.fewest == {"web": 2}
 
 
+@pytest.mark.parametrize("record", [None, "garbage{"])
+@with_webhook_cluster
+async def test_a_surge_outlasts_the_loss_of_the_record_of_waits(cluster, record):
+    cluster.deploy("web", 3, start_s=120)
+    await start_on_a(cluster, 3)
+    client = cluster.drain("a")
+    await cluster.run_for(30)
+    [successor] = cluster.pods(on="b")
+
+    cluster.server.patch(NODE, {"metadata": {"annotations": {names.WAITING_FOR: record}}})
+
+    await cluster.time(client)
+    assert cluster.fewest == {"web": 3}
+    assert name_of(successor) in map(name_of, cluster.pods(on="b"))
+
+
 async def scale_down(cluster, max_attempts=6):
     """Act as cluster-autoscaler, and return how many attempts it needs to remove the node a.
 

@@ -203,6 +203,7 @@ STATE_KEYS = (
     KeySpec(names.DEVICES, POOL, "It records the DRA devices that the pool's nodes have had."),
     KeySpec(names.SURGING, POD, "A surge has released the pod from its ReplicaSet.", _LABEL),
     KeySpec(names.SURGE_HASH, POD, "It keeps the `pod-template-hash` of a released pod."),
+    KeySpec(names.SURGE_KEPT_OUT, POD, "The pod has kept its successor out."),
     KeySpec(names.SURGE_FOR_AUTOSCALER, POD, "The surge outlasts a scale-down attempt."),
     KeySpec(names.SURGE_SINCE, POD, "The pod was released or restored at this time."),
     KeySpec(names.SURGE_REPLICAS, POD, "This many replicas were ready before the surge."),

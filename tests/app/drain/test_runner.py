@@ -614,6 +614,30 @@ def test_dry_run_names_the_annotations_that_a_manual_drain_ignores() -> None:
     run_scenario(scenario)
 
 
+def test_a_member_does_not_wait_for_one_that_can_only_return_to_its_node() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        env, spec = harness.env, volume_spec(LOCAL, term("a"))
+        env.server.patch(NODES.ref("a"), {"metadata": {"labels": {names.HOSTNAME: "a"}}})
+        for name in (f"data-{APP}-0", f"data-{APP}-1"):
+            env.server.create(VOLUMES.ref(name), {"metadata": {"name": name}, "spec": spec})
+            claim = {"metadata": {"name": name, "annotations": BOUND}, "spec": claim_spec(name)}
+            env.server.create(PVCS.ref(name, "default"), claim)
+        claims = [{"metadata": {"name": "data"}, "spec": claim_spec("")}]
+        template = fixtures.pod_template(APP, {})
+        members = {"replicas": 2, "volumeClaimTemplates": claims}
+        env.server.create(
+            *fixtures.workload(kinds.STATEFUL_SETS, APP, "default", template, **members)
+        )
+        await env.clock.sleep(60)
+        assert sum(pod.is_ready for pod in env.ctx.store.pods_on("a")) == 2
+
+        result = await harness.drain(surge=True, timeout_s=120)
+
+        assert result.is_drained
+
+    run_scenario(scenario)
+
+
 def test_a_drain_and_its_dry_run_name_the_pod_with_a_local_volume() -> None:
     async def scenario(harness: DrainHarness) -> None:
         server, spec = harness.env.server, volume_spec(LOCAL, term("a"))

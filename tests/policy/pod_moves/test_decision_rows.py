@@ -1,5 +1,7 @@
 """Each row of the table in ``decision``, and its conditions, for the pod web-0 on node ``a``."""
 
+from msgspec.structs import replace
+
 from tests.support import builders
 from tests.support.builders import moment, node, pdb
 from tests.support.policy.tables import (
@@ -20,6 +22,7 @@ from tests.support.policy.tables import (
     waiting_since,
 )
 from unmoor.model import names
+from unmoor.model.core.meta import with_meta
 from unmoor.model.core.workload import StatefulSet
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.policy.drain.drainers import Patience
@@ -94,6 +97,13 @@ def surging(count, successor, since_s=25 * MINUTE, **fields):
     return replicas(count, released(since_s=since_s), successor, **fields)
 
 
+def restored(**marks):
+    labels = {"app": "web", names.SURGING: "command", names.POD_TEMPLATE_HASH: "v1"}
+    pod = replica(labels=labels, annotations=marks)
+    parent = replace(builders.owner("Deployment", "web"), controller=None)
+    return with_meta(pod, owner_references=(*pod.metadata.owner_references, parent))
+
+
 MEMBER = {"kind": "StatefulSet"}
 EVICT, SURGE, WAIT, KEEP = "evict", "surge", "wait", "keep"
 BELOW_FLOOR, WITHOUT_ROOM = "evict below the floor", "evict below the floor and restart"
@@ -145,6 +155,8 @@ def test_row_2_evicts_a_pod_that_the_floor_can_spare(objects, options, expected)
     row("one of three", SURGE, replicas(3)),
     row("its PDB cannot spare it", SURGE, replicas(1), pdb()),
     row("a long drain has yet to try a surge", SURGE, replicas(1), **LATE),
+    row("an undone surge starts again", SURGE, replicas(3, restored())),
+    row("unless it was kept out", EVICT, replicas(3, restored(**{names.SURGE_KEPT_OUT: "true"}))),
     row("no room yet", WAIT, surging(1, pending("web-9", 200), 200), age_s=200),
     row("a failed surge", KEEP, surging(3, STUCK_SUCCESSOR), by="consolidation", **LATE),
 )
@@ -330,6 +342,14 @@ SLOW_START = {
     row("cluster-autoscaler", KEEP, members(5, STUCK), by="autoscaler", age_s=100 * HOUR),
     row("consolidation", KEEP, OVERDUE, members(5, STUCK), by="consolidation", **LATE),
     row("drift before maxWait", KEEP, members(5, STUCK), by="drift", **LATE),
+    row("a member was just created", WAIT, members(3, STARTING), by="drift", **LATE),
+    row(
+        "one has been created again for hours",
+        KEEP,
+        members(3, STARTING),
+        by="drift",
+        age_s=2 * HOUR,
+    ),
 )
 def test_row_7_waits_while_the_patience_lasts(objects, options, expected):
     assert decide(objects, options) == expected

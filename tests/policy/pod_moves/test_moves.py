@@ -878,7 +878,7 @@ def build_context(objects, options, *, has_started):
         PAIR,
         ADOPTED,
         edit(
-            restored(),
+            restored(**{names.SURGE_KEPT_OUT: "true"}),
             metadata={
                 "name": "web-1",
                 "uid": "other",

@@ -21,7 +21,8 @@ from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.runtime.reconcile.interpreter import build_patch_body
 
 KINDS: tuple[Resource[Any], ...] = (
-    *(kinds.REPLICA_SETS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, kinds.NAMESPACES, kinds.PVCS),
+    *(kinds.REPLICA_SETS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, kinds.NAMESPACES),
+    *(kinds.PVCS, kinds.VOLUMES),
     *kinds.SURGE_RESOURCES,
 )
 """What a drain with surges reads in addition to nodes, pods and PDBs."""

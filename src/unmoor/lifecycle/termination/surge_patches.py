@@ -94,11 +94,15 @@ def unmark_target(pod: Pod) -> Patch:
     return patch_metadata(pod, annotations={names.SURGE_TARGET: None}, cause=cause)
 
 
-def restore(pod: Pod, moment: Moment) -> Patch:
-    """Put the label back. The Deployment stays an owner, so that the pod is never without one."""
+def restore(pod: Pod, moment: Moment, *, is_kept_out: bool = False) -> Patch:
+    """Put the label back. The Deployment stays an owner, so that the pod is never without one.
+
+    The adoption deletes the successor, so only the mark shows afterwards that it was kept out.
+    """
+    kept_out = {names.SURGE_KEPT_OUT: names.TRUE} if is_kept_out else {}
     metadata = {
         "labels": {names.POD_TEMPLATE_HASH: pod.metadata.annotations[names.SURGE_HASH]},
-        "annotations": {names.SURGE_SINCE: rfc3339(moment.wall)},
+        "annotations": {names.SURGE_SINCE: rfc3339(moment.wall), **kept_out},
         "ownerReferences": _without_deployment_as_controller(pod.metadata.owner_references),
     }
     cause = "undoing its surge"
@@ -109,7 +113,8 @@ def restore(pod: Pod, moment: Moment) -> Patch:
 def remove_marks(pod: Pod) -> Patch:
     current = pod.metadata.annotations
     marks = [names.SURGE_HASH, names.SURGE_SINCE, names.SURGE_REPLICAS]
-    marks += (key for key in (names.SURGE_TARGET, names.SURGE_FOR_AUTOSCALER) if key in current)
+    optional = (names.SURGE_TARGET, names.SURGE_FOR_AUTOSCALER, names.SURGE_KEPT_OUT)
+    marks += (key for key in optional if key in current)
     if names.SURGE_SAFE_TO_EVICT in current:
         marks.append(names.SURGE_SAFE_TO_EVICT)
         if current.get(names.SAFE_TO_EVICT) == names.TRUE:  # A user may have changed it since.

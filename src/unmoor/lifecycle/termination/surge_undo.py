@@ -24,6 +24,7 @@ from unmoor.policy.pod_moves import (
     second_surge,
     surge,
     surge_rejections,
+    surge_room,
     surge_timeout,
     surge_undo,
 )
@@ -145,7 +146,8 @@ def build_effect(view: View, planned: UndoStep, moment: Moment) -> Patch | Evict
         case UndoAction.MARK_SURPLUS:
             return surge_patches.mark_surplus(planned.pod)
         case UndoAction.RESTORE:
-            return surge_patches.restore(planned.pod, moment)
+            is_kept_out = surge_room.is_kept_out(view, planned.pod, moment)
+            return surge_patches.restore(planned.pod, moment, is_kept_out=is_kept_out)
         case UndoAction.REMOVE_MARKS:
             return surge_patches.remove_marks(planned.pod)
         case UndoAction.EVICT:

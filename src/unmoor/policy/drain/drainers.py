@@ -123,8 +123,15 @@ def is_guarded(view: View, node: Node) -> bool:
 
 
 def is_held(view: View, node: Node) -> bool:
-    """Return whether the webhook has refused an eviction, and so runs the node's surges."""
-    return is_guarded(view, node) and any(w.is_held for w in waits.read_clients(node).values())
+    """Return whether the webhook has refused an eviction, and so runs the node's surges.
+
+    Its released pods show that too, so a user who removes the record undoes no surge.
+    """
+    if not is_guarded(view, node):
+        return False
+    releasers = (pod.metadata.labels.get(names.SURGING) for pod in view.pods_on(node.name))
+    has_refused = any(wait.is_held for wait in waits.read_clients(node).values())
+    return has_refused or names.SURGED_BY_WEBHOOK in releasers
 
 
 def is_left_by_command(view: View, node: Node, pod: Pod) -> bool:

@@ -112,10 +112,13 @@ def get_start(ctx: MoveContext, pod: Pod) -> datetime:
     """Return when the clock of a waiting pod last started."""
     view = ctx.view
     started = ctx.get_wait(pod).since if ctx.drain.has_client else ctx.drain.started
-    times = [started or ctx.moment.wall, surge.get_since(pod) if pod.is_released else MIN_TIME]
-    if floor := get_workload_floor(view, pod):
-        times.append(_get_change_time(view, floor.workload, ctx.moment))
-    return max(*times, get_progress_time(view, pod, ctx.moment))
+    released_at = surge.get_since(pod) if pod.is_released else MIN_TIME
+    since = max(started or ctx.moment.wall, released_at, get_progress_time(view, pod, ctx.moment))
+    if (floor := get_workload_floor(view, pod)) is None:
+        return since
+    # An operator may delete and create a failing pod again and again, which is no progress.
+    latest = add_seconds(since, MAX_CREATION_S + pod.grace_s)
+    return max(since, min(_get_change_time(view, floor.workload, ctx.moment), latest))
 
 
 @memoize()

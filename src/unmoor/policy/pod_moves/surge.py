@@ -142,8 +142,8 @@ class MarkedPods(NamedTuple):
     released: int = 0
     terminating: int = 0
     """These were released too, and still use their quota."""
-    adopted: int = 0
-    """Their surges were undone. They keep the marks, and the Deployment as an owner, in a drain."""
+    kept_out: int = 0
+    """Their surges were undone because they kept their successors out. A drain leaves the marks."""
 
 
 @memoize(key=by_identity)
@@ -152,7 +152,10 @@ def count_marked(view: View, deployment: Deployment | None) -> MarkedPods:
     return MarkedPods(
         released=sum(pod.is_released and not pod.is_deleting for pod in owned),
         terminating=sum(pod.is_released and pod.is_deleting for pod in owned),
-        adopted=sum(pod.has_surge_marks and not pod.is_released for pod in owned),
+        kept_out=sum(
+            names.SURGE_KEPT_OUT in pod.metadata.annotations and not pod.is_released
+            for pod in owned
+        ),
     )
 
 

@@ -132,8 +132,6 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
         # Otherwise a surge that was undone for lack of room would start again at once.
         return SurgeDecision(is_annotated, _find_lack_of_room(view, pod))
     is_best_effort = annotation is not None and annotation.value == BEST_EFFORT
-    if is_best_effort and not blocker and may_fall_back(view, pod):
-        blocker = _find_lack_of_room(view, pod)
     return SurgeDecision(
         is_annotated,
         obstacle=blocker,
@@ -228,7 +226,7 @@ def depends_on_surge(view: View, pod: Pod) -> bool:
 
 
 def _find_lack_of_room(view: View, pod: Pod) -> str | None:
-    if surge.count_marked(view, get_deployment(view, pod)).adopted:
+    if surge.count_marked(view, get_deployment(view, pod)).kept_out:
         return "a quota or a topology constraint had no room for an extra pod"
     if _is_single_replica(view, pod):
         return None
