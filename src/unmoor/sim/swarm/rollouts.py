@@ -6,6 +6,7 @@ controls are removed, since the later checks allow no time for them.
 
 import json
 from contextlib import suppress
+from math import inf
 from random import Random
 
 from msgspec.structs import replace
@@ -108,11 +109,15 @@ class RolloutControls:
         checker, tracker = chaos.checker, chaos.rollouts
         truth, drifted = checker.truth, tracker.list_drifted()
         total, stuck_at_s = len(drifted), truth.time_s() + STUCK_S
-        blocked_at_s = truth.time_s() + BLOCKED_S
+        blocked_at_s = remedy_at_s = truth.time_s() + BLOCKED_S
         while drifted and truth.time_s() < min(stuck_at_s, blocked_at_s):
             if checker.violations:
                 return
             await user.clock.sleep(POLL_S)
+            if truth.time_s() >= remedy_at_s:
+                # A zone that has lost its nodes keeps the other zones of a rollout for four hours.
+                await user.forget_lost_zones()
+                remedy_at_s = inf
             remaining = drifted & tracker.list_drifted()
             if remaining != drifted or remaining & tracker.list_waiting():
                 blocked_at_s = truth.time_s() + BLOCKED_S

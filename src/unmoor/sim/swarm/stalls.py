@@ -21,7 +21,6 @@ from unmoor.sim import fixtures
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history
 from unmoor.sim.invariants.ground_truth import (
-    get_annotations,
     get_status,
     has_condition,
     is_workload,
@@ -99,7 +98,8 @@ class StallInjector:
         # A drain deadline would end the drain regardless of the PDB.
         data = dict.fromkeys(config["data"]) | settings | {"unmoor.drainDeadline": None}
         await user.patch(config, {"data": data})
-        await self._forget_lost_zones()
+        # A zone that has lost its nodes keeps all empty nodes for a time, with or without a stall.
+        await user.forget_lost_zones()
         command = await self._start_drain()
         self._truth.tally.count(INVARIANT, excused=command is None)
         pdb = kinds.PDBS.ref(STUCK, APPS_NAMESPACE)
@@ -109,16 +109,6 @@ class StallInjector:
             if message := await self._find_failure(name_of(command)):
                 self._checker.report(INVARIANT, message, kinds.DISRUPTIONS.ref(name_of(command)))
         await user.api.delete(pdb)
-
-    async def _forget_lost_zones(self) -> None:
-        """A zone that has lost its nodes keeps all empty nodes for a time, with or without a stall.
-
-        The zone is back by now, so the user follows the remedy that unmoor gives for that hold.
-        """
-        for node in await self._user.all(kinds.NODES):
-            if names.ZONE_OUTAGES in get_annotations(node):
-                removal = {names.ZONE_OUTAGES: None}
-                await self._user.patch(node, {"metadata": {"annotations": removal}})
 
     async def _start_drain(self) -> JSON | None:
         """Drift a node with two pods under a PDB. Return its command once it has evicted one."""

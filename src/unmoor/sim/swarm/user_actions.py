@@ -120,6 +120,14 @@ class UserClient:
                 if error.reason != "AlreadyExists":
                     raise
 
+    async def forget_lost_zones(self) -> None:
+        """Follow unmoor's remedy for a zone that is back, but has no node to show it."""
+        removal = {"metadata": {"annotations": {names.ZONE_OUTAGES: None}}}
+        for node in await self.all(kinds.NODES):
+            if names.ZONE_OUTAGES in get_annotations(node):
+                with suppress(ApiError):  # The node may have gone.
+                    await self.patch(node, removal)
+
     async def _adapt_to_karpenter(self, body: JSON) -> None:
         """Let a NodeClaim drift and expire with its pool, and adopt a pool that a check adds."""
         meta = body["metadata"]
