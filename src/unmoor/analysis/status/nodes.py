@@ -131,14 +131,14 @@ def _check_drain(ctx: DisruptionContext, node: Node) -> SetupProblem | None:
         if not (command and command.is_running and command.stall):
             return None
         cause = f"disruption {command.name} is stalled: {command.stall.message}"
-        return SetupProblem(
-            ProblemKind.DRAIN, cause, f"see unmoor explain disruption/{command.name}"
-        )
+        message = Message(cause, f"see unmoor explain disruption/{command.name}")
+        return build_problem(ProblemKind.DRAIN, message, (f"node/{n.name}" for n in command.nodes))
     lead_in = f"the drain of node {node.name} is stuck: "
     end = f"the wait ends by {rfc3339(gate.until)}" if gate.until else None
     remedy = gate.remedy or f"see unmoor explain node/{node.name}"
     cause = lead_in + join_clauses(gate.message, end)
-    return SetupProblem(ProblemKind.DRAIN, cause, remedy, summary=lead_in + gate.summary)
+    summary, refs = lead_in + gate.summary, (f"node/{node.name}",)
+    return SetupProblem(ProblemKind.DRAIN, cause, remedy, summary=summary, objects=refs)
 
 
 def _check_surges(view: View, moment: Moment, held: Iterable[NodeHolds]) -> Iterator[SetupProblem]:

@@ -31,12 +31,13 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
         )
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
-    timeout_s = workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
-    idle_s = moment.mono - memory.progressed_at
-    if marked is None and idle_s >= view.settings.timing.drain_stall_timeout_s:
+    timeout_s = view.settings.timing.drain_stall_timeout_s
+    if marked is None and moment.mono - memory.progressed_at >= timeout_s:
         # A pod that waits for its turn has advanced if another drain has moved a replica.
         turn_at = moment.mono - moment.since_s(_get_last_turn(view, command, moment))
         memory = msgspec.structs.replace(memory, progressed_at=max(memory.progressed_at, turn_at))
+        if _awaits_new_pod(view, command, moment):
+            timeout_s = workload_recovery.get_timeout_s(view, command.moved, STALL_TIMEOUT)
     due_at = memory.progressed_at + timeout_s
     if marked is None and moment.mono < due_at:
         return Step(memory=memory, wake_at=due_at)
@@ -54,6 +55,12 @@ def _get_last_turn(view: View, command: Disruption, moment: Moment) -> datetime:
     awaited = (p for p in stall.list_awaited_pods(view, command, moment) if not p.is_deleting)
     times = (move_clock.get_progress_time(view, pod, moment) for pod in awaited)
     return max(times, default=MIN_TIME)
+
+
+def _awaits_new_pod(view: View, command: Disruption, moment: Moment) -> bool:
+    """A slow start explains a long pause only while a pod is starting."""
+    awaited = stall.list_awaited_pods(view, command, moment)
+    return any(move_clock.has_starting_pod(view, pod, moment) for pod in awaited)
 
 
 def _find_held_node(view: View, command: Disruption, moment: Moment) -> Stall | None:

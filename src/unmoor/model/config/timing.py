@@ -60,7 +60,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     drain_stall_timeout_s: Annotated[
         float,
         "a command whose drain makes no progress for this long lets other commands start; unless "
-        "it is set, longer for pods that start slowly",
+        "it is set, longer while a slow pod is starting",
     ] = 10 * MINUTE
     soft_taint_ttl_s: Annotated[
         float, "how long soft taints stay after a command, on top of a fixed four minutes"

@@ -71,12 +71,15 @@ def has_timed_out(ctx: MoveContext, pod: Pod) -> bool:
 def is_successor_starting(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a pod of the workload, or of its partners, is stopping or starting."""
     floor = get_workload_floor(ctx.view, pod)
-    if floor is None:
-        return False
-    unready = _list_unready(ctx.view, floor.workload)
-    return _is_changing(ctx, floor, awaits_creation=True) or any(
-        workload_health.is_starting(ctx.view, other, ctx.moment) for other in unready
-    )
+    is_changing = floor is not None and _is_changing(ctx, floor, awaits_creation=True)
+    return is_changing or has_starting_pod(ctx.view, pod, ctx.moment)
+
+
+def has_starting_pod(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a pod of the workload, or of its partners, is starting within its time."""
+    floor = get_workload_floor(view, pod)
+    unready = _list_unready(view, floor.workload) if floor else ()
+    return any(workload_health.is_starting(view, other, moment) for other in unready)
 
 
 def _is_changing(ctx: MoveContext, floor: Floor, *, awaits_creation: bool) -> bool:
