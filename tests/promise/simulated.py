@@ -113,7 +113,7 @@ async def perform(case, actor, run_class=create_run):
 async def check_blocked_drains(env, judge, controller, faults):
     read_causes = status.StatusReader(env).read_causes
     checker = BlockedDrainChecker(
-        judge.timeline, read_causes, partial(status.read_alerts, controller)
+        judge.timeline, read_causes, partial(status.AlertReader().read, controller)
     )
     while True:
         await env.clock.sleep(MINUTE)

@@ -298,6 +298,17 @@ class StallNotMarked(EffectsBug):
         return None if is_mark else effect
 
 
+class StallNotCounted(ReconcilerBug):
+    """Marks a command as stalled, but reports no metrics, so that no alert fires."""
+
+    reconciler_names: tuple[str, ...] = DISRUPTION_RECONCILERS
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        return msgspec.structs.replace(step(view, key, memory, moment), metrics=())
+
+
 class StalledCommandStillBlocks(EffectsBug):
     """Marks a command as stalled, but starts no other meanwhile."""
 

@@ -54,7 +54,7 @@ class ServerJudge:
         self.judge = Judge(history.tolerances)
         self._reviewed_at: dict[str, float] = {}
         """By pod UID: when the webhook last answered a review of its eviction."""
-        self._set_time()
+        self.set_time()
         for table in self._truth.server.store.tables.values():
             for obj in (o for o in table.objects.values() if kind_of(o) in objects.KINDS):
                 self.judge.record(obj)
@@ -62,7 +62,7 @@ class ServerJudge:
     def record_review(self, namespace: str, name: str) -> None:
         """Record that the webhook has answered, so that the eviction is its decision."""
         if pod := self._truth.get("Pod", name, namespace):
-            self._set_time()
+            self.set_time()
             self.judge.record_request(namespace, name)
             self._reviewed_at[uid_of(pod)] = self._truth.time_s()
             self._truth.reviewed_nodes.add(objects.get_node_name(pod))
@@ -70,7 +70,7 @@ class ServerJudge:
     def rule(self, entry: WriteRecord, writer: str) -> Ruling | None:
         if (pod := get_evicted_pod(entry)) is None or not self._is_decided_by_unmoor(pod, writer):
             return None
-        self._set_time()
+        self.set_time()
         return self.judge.rule(pod)
 
     def list_rulings(self, entry: WriteRecord, writer: str) -> list[Ruling]:
@@ -79,14 +79,14 @@ class ServerJudge:
         if entry.obj["kind"] == "Pod":
             return [*filter(None, [self.rule(entry, writer)])]
         starts = (*history.announcements_by_command(entry), *history.deletions_by_command(entry))
-        self._set_time()
+        self.set_time()
         return self.judge.rule_on_node(entry.obj) if writer and starts else []
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         if kind_of(entry.obj) in objects.KINDS:
             if ruling := self.rule(entry, writer):
                 self.judge.accept(ruling)
-            self._set_time()
+            self.set_time()
             self.judge.record(entry.obj, is_removal=entry.type == "DELETED")
 
     def _is_decided_by_unmoor(self, pod: JSON, writer: str) -> bool:
@@ -96,7 +96,7 @@ class ServerJudge:
         history = self._history
         return bool(writer and (history.voluntary_drain(pod, writer) or history.partial_drain(pod)))
 
-    def _set_time(self) -> None:
+    def set_time(self) -> None:
         self.judge.set_time(self._truth.now().timestamp())
 
 

@@ -15,7 +15,7 @@ from random import Random
 
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.leader_election import LeaseTimes
-from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.operator import Operator, OperatorOptions
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.runtime.reconcile.reconciler import Reconciler
 from unmoor.runtime.reconcile.registry import select_reconcilers
@@ -30,10 +30,12 @@ from unmoor.sim.invariants.nominations import NominationChecker
 from unmoor.sim.invariants.rollout_controls import RolloutTracker
 from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.swarm.scenario import CLUSTER, SwarmScenario
+from unmoor.sim.swarm.status import AlertReader
 
 LEASE = LeaseTimes(duration_s=60.0, renew_deadline_s=40.0, retry_s=10.0)
 """Leader election times of about four times the defaults, to keep long simulations fast."""
 WARM_UP_S = 60.0
+MEMORY_WIPED = "memory wiped"
 CRASH_POINT_TIMEOUT_S = 300.0
 """A crash planned for one of the next writes is called off if that write takes longer than this."""
 
@@ -55,7 +57,7 @@ class ChaosReplica:
         env, scenario = chaos.env, chaos.scenario
         self.identity = identity
         self.crash_point = CrashPoint()
-        self.trace = Trace()
+        self.trace, self.alerts = Trace(), AlertReader()
         clock = env.clock
         rng = Random(f"{identity}/{scenario.seed}")
         audited = chaos.audit_log.audited_api(identity, env.api, self.crash_point)
@@ -80,7 +82,7 @@ class ChaosReplica:
             ),
             api=chaos.interceptor.wrap_api(self.api),
             cloud=chaos.interceptor.wrap_cloud(self.cloud),
-            observers=(self.trace, chaos.check_crash, *checks),
+            observers=(self.trace, self.alerts.record, chaos.check_crash, *checks),
             reconcilers=chaos.interceptor.wrap_reconcilers(select_reconcilers(mode)),
         )
 
@@ -151,6 +153,18 @@ class ChaosRunner:
         self._rng = Random(f"mischief/{scenario.seed}")
         self._sequence = count()
         self._schedule: list[tuple[float, int, Callable[[], Awaitable[None]]]] = []
+
+    def find_leader(self) -> tuple[ChaosReplica, Operator] | None:
+        """There is none while a process runs without leader election."""
+        if self.unelected.process.is_running:
+            return None
+        for replica in self.replicas:
+            controller = replica.process.controller if replica.process.is_running else None
+            if controller is None or controller.options.is_observing:
+                continue
+            if controller.loop.is_running and controller.loop.may_act():
+                return replica, controller
+        return None
 
     def check_crash(self, record: StepRecord) -> None:
         self.checker.truth.tally.count("no-step-crashes")
@@ -332,7 +346,7 @@ CHAOS_HANDLERS: dict[str, Callable[[ChaosRunner], Awaitable[None]]] = {
     "kubelet crash": ChaosRunner.crash_kubelet,
     "restart": ChaosRunner.restart,
     "kill": ChaosRunner.kill,
-    "memory wiped": ChaosRunner.drop_memory,
+    MEMORY_WIPED: ChaosRunner.drop_memory,
     "two instances": ChaosRunner.start_standby,
     "two instances without a lease": ChaosRunner.start_unelected,
     "skew": ChaosRunner.skew_clock,

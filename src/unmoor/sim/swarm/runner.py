@@ -7,6 +7,7 @@ reproduces the same run on any machine.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from random import Random
 
@@ -53,6 +54,7 @@ from unmoor.sim.swarm import (
     webhook,
     work,
 )
+from unmoor.sim.swarm.blocked_drains import check_blocked_drains
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -206,7 +208,7 @@ class SwarmRun:
     def _draw_clients_and_owners(self, scenario: SwarmScenario, interceptor: Interceptor) -> None:
         self._clients: webhook.DrainingClients | None = None
         if scenario.has_webhook:
-            self._clients = webhook.DrainingClients(self._chaos, self._status_reader)
+            self._clients = webhook.DrainingClients(self._chaos)
         is_allowed = self._may_stall and interceptor.allows_webhook_and_owners
         has_owners = is_allowed and owners.has_owners(scenario.seed)
         self._owners = owners.OtherOwners(self._user, self._truth) if has_owners else None
@@ -274,11 +276,17 @@ class SwarmRun:
         self._truth.tally.count(MEMO_INVARIANT)
         with memo.recomputing(partial(self._checker.report, MEMO_INVARIANT)):
             async with self._env:
+                blocked_drains = asyncio.create_task(
+                    check_blocked_drains(self._chaos, self._status_reader), name="blocked drains"
+                )
                 try:
                     await self._set_up()
                     await self._run_faults()
                     await self._converge()
                 finally:
+                    blocked_drains.cancel()
+                    with suppress(asyncio.CancelledError):
+                        await blocked_drains
                     await self._stop()
         return self.result(next(iter(self._checker.violations), None))
 

@@ -9,11 +9,13 @@ from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, StatusReport
 from unmoor.analysis.status.setup import IGNORED, KARPENTER
 from unmoor.app.observability.metrics import Metrics
-from unmoor.lifecycle.effects import Publish
+from unmoor.lifecycle.effects import MetricSample, Publish
 from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.runtime.operator import Operator
 from unmoor.runtime.reconcile.loop import InlineExecutor
+from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment
 from unmoor.sim.invariants.status import ListedStatus
@@ -23,8 +25,10 @@ from unmoor.snapshot.setup import get_setup
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import ClusterSnapshot, Inventory
 
-ALERT_METRIC, ALERT_THRESHOLD_S = "unmoor_webhook_held_seconds", 600
-"""The rule of the alert for a drain without progress."""
+HELD_METRIC, HELD_THRESHOLD_S = "unmoor_webhook_held_seconds", 600
+"""The rule of the alert for a client's drain without progress."""
+STALLED_GAUGE = "deprovisioning_stalled_commands"
+"""``UnmoorDrainStalled`` fires for each blocker for which this is above zero."""
 _NO_SYMPTOMS = {ProblemKind.CONTROLLER, KARPENTER, ProblemKind.HANDOVER, IGNORED, "expiry"}
 """The swarm stops controllers and reverts handovers at any time, after which Karpenter ignores
 the annotations of the pool. An expiry is a forecast.
@@ -79,14 +83,33 @@ class StatusReader:
         return build_status(snapshot.store, snapshot.moment, get_setup(snapshot))
 
 
-async def read_alerts(controller: Operator) -> frozenset[str]:
-    """Scrape the process's metrics, and return the nodes whose blocked drains raise the alert."""
-    metrics = Metrics(controller.ports.clock)
-    metrics.view = controller.store
-    families = text_string_to_metric_families((await metrics.scrape(InlineExecutor())).decode())
-    samples = (sample for family in families for sample in family.samples)
-    alerting = (s for s in samples if s.name == ALERT_METRIC and s.value > ALERT_THRESHOLD_S)
-    return frozenset(sample.labels["node_name"] for sample in alerting)
+class AlertReader:
+    """Observes the steps of one process. It keeps only the samples that the alerts need."""
+
+    def __init__(self) -> None:
+        self._gauges: dict[str, MetricSample] = {}
+
+    def record(self, record: StepRecord) -> None:
+        self.add(record.step.metrics)
+
+    def add(self, samples: Iterable[MetricSample]) -> None:
+        for sample in samples:
+            if sample.name == STALLED_GAUGE:
+                self._gauges[sample.labels["blocker"]] = sample
+
+    async def read(self, controller: Operator) -> frozenset[str]:
+        """Scrape the metrics, and return the nodes whose blocked drains raise an alert."""
+        metrics = Metrics(controller.ports.clock)
+        metrics.view = controller.store
+        for gauge in self._gauges.values():
+            metrics.record_sample(gauge)
+        families = text_string_to_metric_families((await metrics.scrape(InlineExecutor())).decode())
+        samples = [sample for family in families for sample in family.samples if sample.value]
+        held = (s for s in samples if s.name == HELD_METRIC and s.value > HELD_THRESHOLD_S)
+        blockers = {s.labels["blocker"] for s in samples if s.name == f"unmoor_{STALLED_GAUGE}"}
+        commands = controller.store.sorted(DISRUPTIONS)
+        stalled = (n for c in commands if c.stall and c.stall.reason in blockers for n in c.nodes)
+        return frozenset((*(s.labels["node_name"] for s in held), *(n.name for n in stalled)))
 
 
 def summarize(report: StatusReport) -> ListedStatus:

@@ -10,16 +10,13 @@ from unmoor.app.webhook.registration import build_webhook
 from unmoor.model import kinds
 from unmoor.model.core.admission_review import decode_request
 from unmoor.model.moment import MINUTE
-from unmoor.runtime.operator import Operator
 from unmoor.runtime.ports import ApiError, Unreachable
 from unmoor.sim import kubectl_drain
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.drain_clients import HABITS, DrainClient
 from unmoor.sim.invariants.ground_truth import is_workload, name_of
-from unmoor.sim.invariants.judge.blocked import INVARIANT, BlockedDrainChecker
 from unmoor.sim.invariants.judge.timeline import is_cordoned
 from unmoor.sim.swarm.chaos import ChaosRunner
-from unmoor.sim.swarm.status import StatusReader, read_alerts
 
 AUTOSCALER = "scales down"
 CLIENTS = (*HABITS, AUTOSCALER)
@@ -39,41 +36,19 @@ class DrainingClients:
     leader election, since two webhooks cannot count each other's evictions.
     """
 
-    def __init__(self, chaos: ChaosRunner, status: StatusReader) -> None:
+    def __init__(self, chaos: ChaosRunner) -> None:
         self._chaos, self._env, self._truth = chaos, chaos.env, chaos.checker.truth
         self._rng = Random(f"swarm/draining clients/{chaos.scenario.seed}")
         api, clock = DirectApi(self._env.server, manager="kubectl"), self._env.clock
         self._client = DrainClient(api, clock, partial(kubectl_drain.drain, api, clock, force=True))
         self._nodes: set[str] = set()
         self.counts: Counter[str] = Counter()
-        judge = chaos.checker.judge.judge
-        judge.has_webhook = True
-        self._blocked = BlockedDrainChecker(judge.timeline, status.read_causes, self._read_alerts)
+        chaos.checker.judge.judge.has_webhook = True
         self._env.server.webhooks.in_process.append((build_webhook({}), self._review))
 
-    def _find_leader(self) -> Operator | None:
-        if self._chaos.unelected.process.is_running:
-            return None
-        running = (r.process.controller for r in self._chaos.replicas if r.process.is_running)
-        return next((c for c in running if c and c.webhook and c.webhook.is_leading()), None)
-
-    async def _read_alerts(self) -> frozenset[str]:
-        leader = self._find_leader()
-        return await read_alerts(leader) if leader else frozenset()
-
-    async def _check_blocked_drains(self) -> None:
-        while True:
-            await self._env.clock.sleep(MINUTE)
-            if self._find_leader() is None:
-                continue
-            checked = self._blocked.checked
-            for message in await self._blocked.check():
-                self._chaos.checker.report(INVARIANT, message)
-            self._truth.tally.count(INVARIANT, self._blocked.checked - checked)
-
     async def _review(self, body: bytes) -> bytes:
-        controller = self._find_leader()
-        if controller is None or (leader := controller.webhook) is None:
+        found = self._chaos.find_leader()
+        if found is None or (leader := found[1].webhook) is None:
             raise Unreachable("no endpoints available")
         response, request = await leader.review(body), decode_request(body)
         if leader.is_leading() and not request.is_dry_run:
@@ -83,7 +58,6 @@ class DrainingClients:
     async def run(self) -> None:
         interval_s = self._rng.choice((300.0, 900.0))
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._check_blocked_drains())
             while True:
                 await self._env.clock.sleep(self._rng.expovariate(1 / interval_s))
                 nodes = self._list_candidates()

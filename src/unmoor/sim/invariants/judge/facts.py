@@ -129,7 +129,7 @@ class EvictionFacts:
             since = get_condition(owner, "ReplicaFailure").get("lastTransitionTime")
             return parse_time(since) < known_until_s
         newest = max(self._list_same_revision(), key=_get_creation_s, default=self.pod)
-        if _get_start_s(newest) >= known_until_s or _get_creation_s(newest) <= _get_creation_s(
+        if get_start_s(newest) >= known_until_s or _get_creation_s(newest) <= _get_creation_s(
             self.pod
         ):
             return False
@@ -207,12 +207,12 @@ class EvictionFacts:
             if any(self.latest_s < end_s < inf for end_s in ends):
                 return True
         ready = (pod for pod in (self.pod, *self.others) if is_serving(pod))
-        needed = (self.past.ready_at.get(uid_of(p), -inf) - _get_start_s(p) for p in ready)
+        needed = (self.past.ready_at.get(uid_of(p), -inf) - get_start_s(p) for p in ready)
         start_s = min(needed, default=0.0)
         return any(
-            self.latest_s - start_s < _get_start_s(pod) <= self.objects.known_until_s
+            self.latest_s - start_s < get_start_s(pod) <= self.objects.known_until_s
             for pod in self.others
-            if uid_of(pod) in self.past.successors and not _shows_error(pod)
+            if uid_of(pod) in self.past.successors and not shows_error(pod)
         )
 
     @property
@@ -248,11 +248,11 @@ def _get_creation_s(pod: JSON) -> float:
     return parse_time(pod["metadata"].get("creationTimestamp"))
 
 
-def _get_start_s(pod: JSON) -> float:
+def get_start_s(pod: JSON) -> float:
     return parse_time(get_status(pod).get("startTime"))
 
 
-def _shows_error(pod: JSON) -> bool:
+def shows_error(pod: JSON) -> bool:
     return any(
         status.get("restartCount")
         or status.get("state", {}).get("waiting", {}).get("reason") in _START_ERRORS

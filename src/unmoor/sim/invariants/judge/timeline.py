@@ -81,7 +81,8 @@ class NodeTimeline(msgspec.Struct):
     """The first eviction that a client has sent since then, or since a silence."""
     last_request_at: float = -inf
     retrying_since: float = inf
-    pod_left_at: float = -inf
+    progressed_at: float = -inf
+    """When a pod last began to stop or was removed, or the node itself was."""
     selected_at: float = inf
     """When a command first listed the node, or a user asked for its replacement."""
     announced_at: float = inf
@@ -101,6 +102,8 @@ class Timeline:
         self.nodes: defaultdict[str, NodeTimeline] = defaultdict(NodeTimeline)
         self.judged: set[str] = set()
         """The pods whose loss was judged. No latency excuses a decision that relies on them."""
+        self.draining_since: dict[str, float] = {}
+        """By the UID of a command: when its drain began."""
 
     def record(self, obj: JSON, *, is_removal: bool) -> None:
         objects = self.objects
@@ -113,7 +116,7 @@ class Timeline:
             case "Pod":
                 self._record_pod(old, obj, is_removal=is_removal)
             case "Node":
-                self._record_node(obj)
+                self._record_node(obj, is_removal=is_removal)
             case "Disruption" if is_active(obj):
                 self._record_command(obj)
             case "ReplicaSet" if "exceeded quota" in get_creation_error(obj):
@@ -160,7 +163,7 @@ class Timeline:
         node = self.nodes[get_node_name(pod)]
         node.has_started_pod |= is_serving(pod) and not pod["spec"].get("hostNetwork")
         if is_removal or (old and is_deleting(pod) and not is_deleting(old)):
-            node.pod_left_at = self.objects.now_s
+            node.progressed_at = self.objects.now_s
         if (workload := workloads.find_workload(self.objects, old or pod)) is None:
             return
         past, now_s = self.workloads[workload.uid], self.objects.now_s
@@ -217,8 +220,10 @@ class Timeline:
             past.surging.remove(uid_of(pod))
             del past.spares[len(past.surging) :]
 
-    def _record_node(self, node: JSON) -> None:
+    def _record_node(self, node: JSON, *, is_removal: bool) -> None:
         past, now_s = self.nodes[name_of(node)], self.objects.now_s
+        if is_removal:
+            past.progressed_at = now_s
         if is_cordoned(node):
             past.cordoned_at = min(past.cordoned_at, now_s)
         else:
@@ -235,6 +240,7 @@ class Timeline:
             past.selected_at = min(past.selected_at, self.objects.now_s)
             if get_status(command).get("phase") == "Deleting":
                 past.announced_at = min(past.announced_at, self.objects.now_s)
+                self.draining_since.setdefault(uid_of(command), self.objects.now_s)
 
 
 _WAIT_MARKS = {names.WAITING_SINCE, names.WAITING_FOR}
