@@ -10,6 +10,7 @@ from unmoor.model import kinds
 from unmoor.model.moment import MINUTE
 from unmoor.sim import fixtures
 from unmoor.sim.invariants.judge.blocked import BlockedDrainChecker
+from unmoor.sim.node.pod_start import START_SECONDS
 from unmoor.sim.swarm.status import AlertReader, StatusReader
 
 pytestmark = pytest.mark.slow
@@ -17,17 +18,22 @@ pytestmark = pytest.mark.slow
 SLOW_PROBE = {"tcpSocket": {"port": 80}, "periodSeconds": 60, "failureThreshold": 60}
 
 
-async def block_drain(cluster, **container):
-    """Let a PDB stop a drift command after its first eviction."""
-    cluster.add_pool()
+async def start_drain(cluster, start_s=5, **container):
+    """Let a drift command evict the first of two members."""
+    cluster.add_pool(disruption={"consolidateAfter": "Never"})
     cluster.add_node("old")
-    pod = fixtures.pod_template("db", {})
+    pod = fixtures.pod_template("db", {START_SECONDS: str(start_s)})
     pod["spec"]["containers"][0] |= container
-    cluster.create(fixtures.workload(kinds.STATEFUL_SETS, "db", "default", pod, replicas=2))
+    spec = {"replicas": 2, "podManagementPolicy": "Parallel"}
+    cluster.create(fixtures.workload(kinds.STATEFUL_SETS, "db", "default", pod, **spec))
     await cluster.start(**LONG_DRAINS)
-    await cluster.until(lambda: cluster.count_ready() == 2)
+    await cluster.until(lambda: cluster.count_ready() == 2, start_s + MINUTE)
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("old"), "Drifted")
     await cluster.until(lambda: cluster.count_ready() == 1)
+
+
+async def block_drain(cluster, **container):
+    await start_drain(cluster, **container)
     cluster.create(fixtures.pdb("db", "default", "db", maxUnavailable=0))
 
 
@@ -52,6 +58,15 @@ async def test_a_blocked_command_is_reported_after_eleven_minutes(cluster, conta
 
     assert await check_after(cluster, 10 * MINUTE) == (0, [])
     assert await check_after(cluster, 3 * MINUTE) == (1, [])
+
+
+@with_cluster(BESIDE)
+async def test_a_drain_is_not_blocked_while_a_slow_successor_starts(cluster):
+    await start_drain(cluster, start_s=15 * MINUTE)
+
+    assert await check_after(cluster, 13 * MINUTE) == (0, [])
+    assert cluster.phases() == ["Deleting"]
+    assert not cluster.events("DeprovisioningStalled")
 
 
 @pytest.mark.parametrize("bug", [disruption_bugs.StallNotMarked, disruption_bugs.StallNotCounted])

@@ -32,7 +32,7 @@ def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -
     if marked is not None and remaining < marked.remaining:
         return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
     timeout_s = view.settings.timing.drain_stall_timeout_s
-    if marked is None and moment.mono - memory.progressed_at >= timeout_s:
+    if marked is None and moment.mono >= memory.progressed_at + timeout_s:
         # A pod that waits for its turn has advanced if another drain has moved a replica.
         turn_at = moment.mono - moment.since_s(_get_last_turn(view, command, moment))
         memory = msgspec.structs.replace(memory, progressed_at=max(memory.progressed_at, turn_at))
