@@ -67,6 +67,11 @@ class Patch(Effect, frozen=True, kw_only=True):
         labels = self.body.get("metadata", {}).get("labels") or {}
         return bool(labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS))
 
+    @property
+    def releases_pod(self) -> bool:
+        labels = self.body.get("metadata", {}).get("labels") or {}
+        return self.dry_run is None and bool(labels.get(names.SURGING))
+
 
 class Create(Effect, frozen=True, kw_only=True):
     """Create an object under a deterministic name; AlreadyExists counts as success.

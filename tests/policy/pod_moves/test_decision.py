@@ -135,7 +135,7 @@ def with_first(objects, status=None, **metadata):
 
 def with_deleted_host(age_s=30, **fields):
     deleted = node("b", deleted_at=at(-age_s), is_ours=False, **fields)
-    return [*deployment(FOUR, replicas=5), pod("web-9", on="b"), deleted]
+    return [*deployment(FOUR, replicas=5, surge="false"), pod("web-9", on="b"), deleted]
 
 
 def decide(objects, method="drift", waited_s=0, **options):
@@ -211,11 +211,11 @@ SHARING = [
     controller(PersistentVolumeClaim, "d", {"accessModes": ["ReadWriteOnce"]}),
 ]
 SPREAD_PAIR = surging("ready starting", 1, replicas=2, pod_spec=SPREAD)
-LONG_GRACE = deployment(MOVING, pod_spec={"terminationGracePeriodSeconds": 604800})
+LONG_GRACE = deployment(MOVING, surge="false", pod_spec={"terminationGracePeriodSeconds": 604800})
 
 CASES = [
     # A workload with a PDB.
-    case("a loose PDB does not lift the floor", TURN, [*deployment(MOVING), pdb(allowed=2)]),
+    case("a loose PDB does not lift the floor", "surge", [*deployment(MOVING), pdb(allowed=2)]),
     case("nor that of a StatefulSet", TURN, [*stateful_set(f"{FOUR} {MOVING}"), pdb(allowed=6)]),
     case("one volume for all", "evict", SHARING, evicts_sibling=True),
     case("a PDB would keep one of them", PDB, [*SHARING, pdb(allowed=3)], period="24h"),
@@ -301,8 +301,9 @@ CASES = [
     case("a fourth crashes", FAILED, surging("ready ready crashing", 11, replicas=3)),
     case("a long grace period", TURN, LONG_GRACE, period="3h"),
     case("half of the node's period", BELOW_FLOOR, LONG_GRACE, period="2h"),
-    case("a quarter of four", TURN, deployment(MOVING)),
-    case("a quarter of seven", TURN, deployment(f"ready ready ready {MOVING}")),
+    case("a quarter of four", "surge", deployment(MOVING)),
+    case("a quarter of four that decline", TURN, deployment(MOVING, surge="false")),
+    case("a quarter of seven", "surge", deployment(f"ready ready ready {MOVING}")),
     case("a quarter of eight", "evict", deployment(f"{FOUR} {MOVING}")),
     case("Recreate", "evict", deployment(MOVING, strategy={"type": "Recreate"})),
     case("minReadySeconds", TURN, deployment("ready ready new", surge="false", minReadySeconds=60)),
@@ -314,7 +315,7 @@ CASES = [
     ),
     case("broken pods use maxUnavailable", TURN, deployment(f"{MOVING} ready ready broken broken")),
     case("replace keeps a majority", LIMITED, NO_SPARE, waited_s=601, method="repair"),
-    case("a scale-up adds no allowance", TURN, deployment(MOVING), before=2),
+    case("a scale-up adds no allowance", "surge", deployment(MOVING), before=2),
     case("the new pod stays Pending", LIMITED, STUCK, before=4, waited_s=601),
     case(
         "a repair goes on",
@@ -325,7 +326,7 @@ CASES = [
         method="repair",
         is_unhealthy=True,
     ),
-    case("this step evicts a sibling", TURN, deployment(FOUR), evicts_sibling=True),
+    case("this step evicts a sibling", "surge", deployment(FOUR), evicts_sibling=True),
     case(
         "a timeout frees only one pod",
         TURN,

@@ -952,34 +952,28 @@ def test_a_pod_that_has_only_its_label_back_is_still_restored():
     assert step.action is surge_undo.UndoAction.RESTORE
 
 
-BOTH = [node("a", disruption="now"), node("b", disruption="now")]
-
-
 @table(
     row("the first", True),
     row("one in this step", False, releasing=1),
     row("one before", False, released("web-1")),
     row("which is evicted", True, released("web-1", gone_by=at(5))),
-    row("an earlier node of the command", False, BOTH, command(nodes=("b", "a"))),
-    row("a later node", True, BOTH, command(nodes=("a", "b"))),
+    row("another drain releases one", False, seen=seen(QueryKind.RELEASE_IN_FLIGHT, "web-1", 29)),
+    row("or never sent the patch", True, seen=seen(QueryKind.RELEASE_IN_FLIGHT, "web-1", 30)),
     row(
-        "its pod is protected",
+        "an earlier node of the command",
         True,
-        BOTH,
+        [node("a", disruption="now"), node("b", disruption="now")],
         command(nodes=("b", "a")),
-        replica("web-1", annotations=PROTECTED),
     ),
     row("its node is gone", True, replica(on="gone")),
-    row("or cannot surge", True, BOTH, command(nodes=("b", "a")), unready()),
 )
 def test_max_surge_limits_the_released_pods(objects, options, expected):
     view = surge_view([WEB, PAIR, objects], options)
     [pod] = [pod for pod in view.pods_owned_by("uid-ReplicaSet-web") if pod.name == "web-0"]
 
-    assert (
-        surge_start.may_release(view, pod, PAIR[0][0], options.get("releasing", 0), moment())
-        == expected
-    )
+    releasing = [pod] * options.get("releasing", 0)
+
+    assert surge_start.may_release(view, pod, releasing, moment()) == expected
 
 
 @table(

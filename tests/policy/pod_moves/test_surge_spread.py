@@ -24,7 +24,6 @@ from unmoor.lifecycle.termination.surge_undo import start_second_surges
 from unmoor.model import names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.taint import Taint
-from unmoor.model.kinds import DEPLOYMENTS
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.pod_moves import second_surge, surge_spread, surge_start
 from unmoor.policy.verdict import Method
@@ -194,9 +193,9 @@ def test_a_mark_that_was_written_by_hand_or_copied_is_ignored(mark):
 @table(row("it is due", False, marked("b")), row("it is not needed", True, marked("b", PROTECTED)))
 def test_whether_the_next_surge_may_start_before_a_second_one(objects, options, expected):
     view = build_view([NODES, deployment(3), staying("b", "c"), objects], options)
-    [web], [pod] = view.sorted(DEPLOYMENTS), view.pods_on("c")
+    [pod] = view.pods_on("c")
 
-    assert surge_start.may_release(view, pod, web, 0, moment()) == expected
+    assert surge_start.may_release(view, pod, (), moment()) == expected
 
 
 @table(

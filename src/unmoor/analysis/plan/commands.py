@@ -47,6 +47,7 @@ from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.schedules.durations import (
     add_launch_s,
     count_limited,
+    count_pdb_surges,
     count_pdb_use,
     estimate_drain_s,
     estimate_replica_wait_s,
@@ -298,7 +299,9 @@ def _estimate_duration_s(
     budgets: Iterable[BudgetUse],
     evicted: Collection[Pod],
 ) -> int:
-    uses = ((budget.used, budget.allowed) for budget in budgets)
+    pdb_surges = count_pdb_surges(view, evicted if _waits_for_replicas(view, command) else ())
+    surging = {"/".join(key): count for key, count in pdb_surges.items()}
+    uses = ((budget.used, budget.allowed + surging.get(budget.name, 0)) for budget in budgets)
     wait_s = _estimate_wait_s(view, command, evicted)
     drain_s = estimate_drain_s(view, grace_s, uses, evicted, wait_s)
     return drain_s + _estimate_preparation_s(view, command)

@@ -4,7 +4,7 @@ Releasing a pod takes the place of its eviction in the eviction order, since bot
 ReplicaSet create a pod. ``surge_undo`` handles a surge that no drain continues.
 """
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Container, Iterable, Mapping
 
 from msgspec.structs import replace
@@ -59,7 +59,6 @@ def move_pods(
     queue = deque(sorted(due, key=lambda pod: _get_move_order(view, pod)))
     queue += (pod for pod in ctx.retried_surges if pod.uid in allowed)
     moves: dict[str, PodMove] = {}
-    releases_by_deployment = Counter[str]()
     marks: dict[str, Patch] = {}
     step = Step[Memory]()
     while queue:
@@ -73,7 +72,7 @@ def move_pods(
             ctx.drain = ctx.drain._replace(waits=waits)
         queue += (other for other in move.awaited if other.uid in allowed)
         if move.action is MoveAction.SURGE:
-            step = join(step, _release(ctx, method, pod, releases_by_deployment))
+            step = join(step, _release(ctx, method, pod))
         elif move.action is MoveAction.UNDO_SURGE or _must_restore(ctx, pod, move):
             step = join(step, undo(view, ctx.drain.node, pod, ctx.moment))
         elif move.action is MoveAction.EVICT:
@@ -110,18 +109,19 @@ def _get_move_order(view: View, pod: Pod) -> tuple[bool, bool]:
     return not (surges or pod.is_released), is_blocked_by_pdbs(pod, get_pdbs(view, pod))
 
 
-def _release(
-    ctx: MoveContext, method: Method, pod: Pod, releases_by_deployment: Counter[str]
-) -> Step[Memory]:
+def _release(ctx: MoveContext, method: Method, pod: Pod) -> Step[Memory]:
     """Release the pod if ``maxSurge`` allows it, and count it among this step's releases."""
-    if (deployment := deployments.get_deployment(ctx.view, pod)) is None:
+    view = ctx.view
+    if not surge_start.may_release(view, pod, ctx.releasing, ctx.moment):
         return Step()
-    releasing = releases_by_deployment[deployment.uid]
-    if not surge_start.may_release(ctx.view, pod, deployment, releasing, ctx.moment):
-        return Step()
-    releases_by_deployment[deployment.uid] += 1
     ctx.releasing.append(pod)
-    return Step(effects=(surge_patches.release(ctx.view, pod, deployment, method, ctx.moment),))
+    # Few of the pods that may surge optionally do, so their dry runs do not precede the drain.
+    is_optional = not surge_eligibility.will_surge(view, pod)
+    if is_optional and (dry_runs := surge_patches.list_untried(view, pod, ctx.moment)):
+        return Step(effects=dry_runs)
+    deployment = deployments.get_deployment(view, pod)
+    assert deployment is not None
+    return Step(effects=(surge_patches.release(view, pod, deployment, method, ctx.moment),))
 
 
 def _count_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:

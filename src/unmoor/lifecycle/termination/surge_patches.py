@@ -147,23 +147,30 @@ def _is_deployment(owner: OwnerReference) -> bool:
 
 
 def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, Patch]]:
-    """Yield the dry runs for a pod that surges, each with what it would do to the pod.
-
-    A pod that is not released cannot be restored. So the second patch takes it straight to the
-    state that a restoration leaves: it has its label and the marks, but no controller.
-    """
-    deployment = deployments.get_deployment(view, pod)
+    """Yield the dry runs for a pod that is expected to surge, each with what it does to the pod."""
     # A denied pod is tried again, since the permission or the policy may have changed.
     request = surge_eligibility.decide(view, pod)
-    if (
-        deployment is None
-        or request is None
-        or not (
-            (request.is_default and not request.obstacle)
-            or surge_eligibility.must_surge(view, pod)
-            or surge_eligibility.is_denied_default(view, pod)
-        )
+    if request is not None and (
+        (request.is_default and not request.obstacle)
+        or surge_eligibility.must_surge(view, pod)
+        or surge_eligibility.is_denied_default(view, pod)
     ):
+        yield from _build_dry_runs(view, pod, moment)
+
+
+def list_untried(view: View, pod: Pod, moment: Moment) -> tuple[Patch, ...]:
+    """Return the pod's dry runs that have no result yet."""
+    patches = (patch for _, patch in _build_dry_runs(view, pod, moment))
+    return tuple(p for p in patches if p.dry_run and not view.observation(p.dry_run, pod.uid))
+
+
+def _build_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, Patch]]:
+    """A pod that is not released cannot be restored.
+
+    So the second patch takes it straight to the state that a restoration leaves: it has its label
+    and the marks, but no controller.
+    """
+    if (deployment := deployments.get_deployment(view, pod)) is None:
         return
     patch = release(view, pod, deployment, Method.TERMINATION, moment)
     metadata = patch.body["metadata"]

@@ -24,6 +24,7 @@ from unmoor.policy.pod_moves import (
     availability,
     decision,
     surge_eligibility,
+    surge_start,
     surge_timeout,
 )
 from unmoor.policy.pod_moves.surge_undo import is_blocked_by_pdbs
@@ -94,7 +95,7 @@ def _surge(ctx: MoveContext, awaited: Iterable[Pod], memory: Memory) -> Step[Mem
     due: list[Pod] = []
     step = Step[Memory]()
     for pod in awaited:
-        if not (pod.has_surge_marks or surge_eligibility.will_surge(ctx.view, pod)):
+        if not (pod.has_surge_marks or _may_surge(ctx, pod)):
             continue  # Counting the replicas for every waiting pod would delay the answers.
         if (dry_runs := _list_dry_runs(ctx, pod)) is None:
             due.append(pod)
@@ -104,6 +105,14 @@ def _surge(ctx: MoveContext, awaited: Iterable[Pod], memory: Memory) -> Step[Mem
     verdicts = tuple(filter(_is_reported, moves.verdicts))
     effects = (*moves.effects, *publish_all(verdicts))
     return join(step, replace(moves, effects=effects, verdicts=verdicts))
+
+
+def _may_surge(ctx: MoveContext, pod: Pod) -> bool:
+    view = ctx.view
+    return surge_eligibility.will_surge(view, pod) or (
+        surge_start.may_release(view, pod, (), ctx.moment)
+        and surge_eligibility.may_surge_optionally(view, pod)
+    )
 
 
 def _is_reported(verdict: Verdict) -> bool:

@@ -44,6 +44,8 @@ class QueryKind(StrEnum):
     """Workload -> the Loss of a pod that the webhook admitted although the floor needed it."""
     EXCLUSION_IN_FLIGHT = "exclusion-in-flight"
     """Node UID -> True from the step that decides to take the node out of its load balancers."""
+    RELEASE_IN_FLIGHT = "release-in-flight"
+    """Pod UID -> True from the step that decides to start its surge until the response."""
     WRITE = "write"
     """Object UID -> the problem if its last write was rejected, otherwise True.
 

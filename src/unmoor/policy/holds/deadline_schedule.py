@@ -210,6 +210,7 @@ class _Backlog:
         for workload, own in durations.group_ready(view, moved).items():
             found = durations.find_limit(view, own[0])
             limit = found or durations.build_limit(view, own[0], workload, len(own))
+            limit = limit.without_surges()
             start_s, earlier_batches = margin * limit.start_s, ceil(len(own) / limit.pods) - 1
             queued_s = common_s + earlier_batches * (min(limit.stop_s, max_stop_s) + start_s)
             # Even without a limit, the last replica may wait for the successor of another one.

@@ -29,6 +29,7 @@ from unmoor.policy.pod_moves import (
     last_replica,
     leaving_nodes,
     load_balancers,
+    optional_surge,
     surge,
     surge_failure,
     surge_rule,
@@ -116,7 +117,8 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
         if availability.has_returned(pod, command):
             continue
         floor = check_floor(ctx, pod)
-        may_wait = floor is not None and floor.may_wait and not ctx.drain.must_stop_waiting(pod)
+        is_limited = floor and (floor.may_wait or optional_surge.may_be_needed(view, pod, floor))
+        may_wait = is_limited and not ctx.drain.must_stop_waiting(pod)
         if not is_due and (may_wait or not (is_kept or move.action is MoveAction.EVICT)):
             return True
     # The deletion takes the node out of its load balancers, so its targets go first.

@@ -14,6 +14,7 @@ calls the table in ``decision``, and candidates and plans call ``decision.decide
 | how many pods move at once, and which workloads go down | ``batches`` |
 | which pods surge | ``surge_eligibility``, ``surge_default``, ``surge_refusals`` |
 | how a surge starts and goes on | ``surge_rule``, ``surge_start``, ``surge`` |
+| which surges only save time | ``optional_surge`` |
 | when it falls back to an eviction | ``surge_room`` |
 | how it keeps a topology spread even | ``surge_spread``, ``second_surge`` |
 | when a surge has failed | ``surge_failure``, ``surge_timeout``, ``surge_rejections`` |

@@ -10,13 +10,20 @@ from unmoor.policy.workloads import deployments, workload_health
 def get_batch_size(view: View, pod: Pod) -> int | None:
     """Return how many pods the floor or ``maxSurge`` lets move at once, or None without a limit.
 
-    A PDB may allow fewer.
+    A PDB may allow fewer, and optional surges add to both.
     """
     if (floor := get_floor_if_limiting(view, pod)) is None:
         return None
     surges = surge_eligibility.will_surge(view, pod)
     deployment = deployments.get_deployment(view, pod) if surges else None
     return deployment.spec.max_surge if deployment else floor.batch_size
+
+
+def count_optional_surges(view: View, pod: Pod) -> int:
+    """Return how many more pods than its floor and its PDB can spare may move by surging."""
+    may_surge = surge_eligibility.may_surge_optionally(view, pod)
+    deployment = deployments.get_deployment(view, pod) if may_surge else None
+    return deployment.spec.max_surge if deployment else 0
 
 
 def goes_down(view: View, pod: Pod) -> bool:

@@ -17,6 +17,7 @@ decides.
 - Rows 4 and 5 apply only under a cordon and to ``unmoor drain``, where the node may return.
 - Rows 5 and 6 never take the last of several pods, or a majority. Row 6 takes a single replica only
   if its surge is best-effort, since its own update would hang too.
+- A surge that only saves time is undone instead of failing; see ``optional_surge``.
 - A surge that finds no room has failed when the patience ends.
 - For row 6, a pod that has been unavailable for an hour ends any patience that is not endless.
 - A pod that its PDB holds never gets past row 3, and the Eviction API enforces that in rows 1 and 2.
@@ -34,6 +35,7 @@ from unmoor.policy.pod_moves import (
     floor_waits,
     futile_moves,
     last_replica,
+    optional_surge,
     patience,
     pinned_pods,
     surge_eligibility,
@@ -86,8 +88,12 @@ def _decide_within_floor(ctx: MoveContext, pod: Pod) -> PodMove:
     surge_move = surge_rule.decide(ctx, pod)
     if not _is_serving(ctx, pod):  # Row 1
         return surge_move if surge_move and surge_move.action is MoveAction.EVICT else _EVICT
-    if surge_move and _is_decided_by_surge(pod, surge_move):  # Rows 1 and 3
-        return surge_move
+    if surge_move and _is_decided_by_surge(pod, surge_move):  # Rows 1 to 3
+        awaits_successor = (
+            surge_move.action is MoveAction.WAIT and surge_move.reason is Reason.SURGING
+        )
+        is_running = awaits_successor and pod.is_released
+        return (optional_surge.evict_if_spare(ctx, pod) if is_running else None) or surge_move
 
     if hold := failing_successors.check(ctx, pod) or futile_moves.check(ctx, pod):
         return hold
@@ -95,6 +101,8 @@ def _decide_within_floor(ctx: MoveContext, pod: Pod) -> PodMove:
     if surge_move and surge_move.action is MoveAction.SURGE:  # Row 3
         return surge_move
     floor = check_floor(ctx, pod)
+    if floor and not surge_move and (move := optional_surge.decide(ctx, pod, floor)):  # Row 3
+        return move
     if floor is None or floor.holds:  # Row 2. A surge that is skipped gives its reason.
         return surge_move or _EVICT
     return floor_waits.wait(ctx, pod, floor)

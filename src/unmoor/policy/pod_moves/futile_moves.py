@@ -136,10 +136,12 @@ def _check_uncreated_successors(ctx: MoveContext, pod: Pod) -> PodMove | None:
     view = ctx.view
     if surge_eligibility.will_surge(view, pod) or workload_health.is_opted_out(view, pod):
         return None
-    releasing = (other for other in ctx.releasing if other.namespace == pod.namespace)
+    neighbours = (other for other in ctx.releasing if other.namespace == pod.namespace)
+    releasing = (other for other in neighbours if surge_eligibility.will_surge(view, other))
     released = _list_without_successor(view, ctx.drain.node.name, pod.namespace)
     timeout_s = view.settings.timing.surge_timeout_s
-    waiting = (p for p in released if ctx.moment.is_recent(surge.get_since(p), timeout_s))
+    needed = (p for p in released if not surge_eligibility.is_optional(view, p))
+    waiting = (p for p in needed if ctx.moment.is_recent(surge.get_since(p), timeout_s))
     if (first := next(chain(releasing, waiting), None)) is None:
         return None
     cause = (

@@ -17,6 +17,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.model import kinds, names
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
 from unmoor.model.disruption import Disruption, NodeExclusion
@@ -311,6 +312,12 @@ def has_failing_new_pod(view: View, pod: Pod) -> bool:
 @memoize(key=by_surge)
 def count_bound_new_pods(view: View, pod: Pod) -> int:
     return sum(bool(new.node_name) for new in list_new_pods(view, pod))
+
+
+def has_refused_pod(replica_set: ReplicaSet) -> bool:
+    """Return whether the ReplicaSet's last attempt to create a pod has failed."""
+    failure = find_condition(replica_set.status.conditions, "ReplicaFailure")
+    return failure is not None and failure.is_true and failure.reason != "FailedDelete"
 
 
 def are_new_pods_bound(view: View, pod: Pod) -> bool:

@@ -5,6 +5,8 @@ pod that cannot surge is evicted as usual. If the obstacle is temporary or a mis
 kept instead, since the eviction would cause the outage that the surge was meant to prevent. A surge
 that finds no room may have a *fallback*: a Deployment of several replicas can have one pod away at
 a time.
+
+The pods of any other Deployment may surge too, but only to move sooner; see ``optional_surge``.
 """
 
 from collections.abc import Iterator
@@ -26,7 +28,7 @@ from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drain import drain, pdb_bypass, rollout_deadline
-from unmoor.policy.pod_moves import surge, surge_default, surge_refusals
+from unmoor.policy.pod_moves import surge, surge_default, surge_refusals, surge_spread
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.surge_rejections import (
     PERMISSION_REMEDY,
@@ -38,6 +40,7 @@ from unmoor.policy.workloads.deployments import (
     get_deployment,
     has_stalled_rollout,
     is_rolling_out,
+    is_stalled,
     list_other_revisions,
 )
 
@@ -130,7 +133,7 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
     blocker = _find_blocker(view, pod)
     if blocker is None and may_fall_back(view, pod):
         # Otherwise a surge that was undone for lack of room would start again at once.
-        return SurgeDecision(is_annotated, _find_lack_of_room(view, pod))
+        return SurgeDecision(is_annotated, find_lack_of_room(view, pod))
     is_best_effort = annotation is not None and annotation.value == BEST_EFFORT
     return SurgeDecision(
         is_annotated,
@@ -153,8 +156,50 @@ def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
         is_rollout = is_rolling_out(view, pod)
         return surges._replace(obstacle=blocker, keeps_node=True, is_rollout=is_rollout)
     if may_fall_back(view, pod):
-        return surges._replace(obstacle=_find_lack_of_room(view, pod))
+        return surges._replace(obstacle=find_lack_of_room(view, pod))
     return surges
+
+
+@memoize(key=by_identity)
+def may_surge_optionally(view: View, pod: Pod) -> bool:
+    """Return whether a pod that need not surge may do so instead of waiting for its turn.
+
+    A required spread that counts the released pod would end less even, which no time is worth.
+    """
+    deployment = get_deployment(view, pod)
+    if deployment is None or pod.is_released or not _can_take_turns(view, pod, deployment):
+        return False
+    if not is_possible(view) or view.identity.awaits_surge_kinds:
+        return False
+    return (
+        get_annotation(view, pod) is None
+        and surge_default.applies_to(view, pod.node_name, SurgeScope.SEVERAL_REPLICAS)
+        and get_floor_if_limiting(view, pod) is not None
+        and not (list_other_revisions(view, pod) or _is_unsuited(view, pod))
+        and not any(s.is_hard for s in surge_spread.list_spreads_counting_released(pod))
+        and not (find_denial(view, pod) or surge_refusals.find_refusal(view, pod))
+    )
+
+
+def is_optional(view: View, released: Pod) -> bool:
+    """Return whether the pod could have moved without its surge, only later."""
+    deployment = get_deployment(view, released)
+    if deployment is None or not _can_take_turns(view, released, deployment):
+        return False
+    if released.has_surge_target or is_requested(view, released):
+        return False
+    own = surge.find_adopter(view, released)
+    revisions = view.replica_sets_owned_by(deployment.uid)
+    others = [rs for rs in revisions if rs.spec.desired and rs is not own]
+    return not (others and is_stalled(view, deployment, others))
+
+
+def _can_take_turns(view: View, pod: Pod, deployment: Deployment) -> bool:
+    """Return whether the Deployment's strategy and its PDB both let it spare a pod."""
+    replicas, pdbs = deployment.spec.desired, drain.get_pdbs(view, pod)
+    if replicas <= 1 or not deployment.spec.max_unavailable or len(pdbs) > 1:
+        return False
+    return all(_allows_eviction(pdb, replicas) for pdb in pdbs)
 
 
 def is_ruled_out(view: View, released: Pod) -> bool:
@@ -183,6 +228,8 @@ def _needs_all_pods(view: View, pod: Pod, deployment: Deployment, pdb: PodDisrup
     """Return whether the PDB would allow no eviction without the extra pods of the surge."""
     if pdb.spec.needs_scale:
         return not _allows_eviction(pdb, deployment.spec.desired)
+    if isinstance(minimum := pdb.spec.min_available, int) and minimum < deployment.spec.desired:
+        return False
     # Such a PDB counts pods, so the extra ones are known only once the successor is among them.
     if not (pod.is_released and surge.is_replaced(view, pod)):
         return False
@@ -225,7 +272,7 @@ def depends_on_surge(view: View, pod: Pod) -> bool:
     return will_surge(view, pod) and not has_fallback(view, pod)
 
 
-def _find_lack_of_room(view: View, pod: Pod) -> str | None:
+def find_lack_of_room(view: View, pod: Pod) -> str | None:
     if surge.count_marked(view, get_deployment(view, pod)).kept_out:
         return "a quota or a topology constraint had no room for an extra pod"
     if _is_single_replica(view, pod):

@@ -12,6 +12,7 @@ MAX_REJECTION_CHARS = 400
 """The API server names the pod and the policy first, and the policy's own message last."""
 REJECTION_TTL_S = 30.0
 """A rejected patch fails the pod's surge for this long. Then the next one is sent."""
+_DRY_RUNS = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
 
 
 def is_denial(problem: Problem) -> bool:
@@ -24,12 +25,17 @@ def is_missing_permission(denial: Problem) -> bool:
 
 def find_denial(view: View, pod: Pod) -> Problem | None:
     """Return a denial of the latest dry runs, or of a patch that was sent after them."""
-    queries = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
-    results = [result for query in queries if (result := view.observation(query, pod.uid))]
+    results = [result for query in _DRY_RUNS if (result := view.observation(query, pod.uid))]
     write = view.observation(QueryKind.WRITE, pod.uid)
     if write and all(write.at.mono >= result.at.mono for result in results):
         results.append(write)
     return next((r.problem for r in results if r.problem and is_denial(r.problem)), None)
+
+
+def has_problem(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a dry run has failed for any reason, or a patch has a short while ago."""
+    results = (view.observation(query, pod.uid) for query in _DRY_RUNS)
+    return any(r and r.problem for r in results) or find_rejection(view, pod, moment) is not None
 
 
 def describe_rejection(problem: Problem) -> str:

@@ -12,6 +12,7 @@ its surge notices what has changed since it began.
 | Deployments are being listed, or its surge is being undone. | It waits. | ``surge_undo`` |
 | It cannot surge, and no wait would change that. | ``decision`` goes on. | ``surge_eligibility`` |
 | Its surge is ruled out, or its old pod is in the way. | The surge is undone. | ``surge_room`` |
+| Its surge is optional, and looks futile. | The surge is undone. | ``optional_surge`` |
 | Its surge has failed or timed out. | It keeps its node. | ``surge_failure`` |
 | It is released. | It is evicted once it is replaced. | ``successor``, ``second_surge`` |
 | A rollout or a PDB delays its surge. | It waits. | ``surge_start`` |
@@ -33,6 +34,7 @@ from unmoor.policy.pod_moves import (
     surge_rejections,
     surge_room,
     surge_start,
+    surge_timeout,
     surge_undo,
 )
 from unmoor.policy.pod_moves.successor import SuccessorState
@@ -40,6 +42,7 @@ from unmoor.policy.pod_moves.surge_eligibility import SurgeDecision
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 from unmoor.policy.workloads import deployments, workload_health
+from unmoor.policy.workloads.workload_health.pod_status import MIN_ERROR_S
 
 _SURGE = PodMove(MoveAction.SURGE)
 _UNDO = PodMove(MoveAction.UNDO_SURGE)
@@ -145,6 +148,8 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return True
     if surge_eligibility.is_ruled_out(view, pod):
         return not surge.is_replaced(view, pod)
+    if surge_eligibility.is_optional(view, pod):
+        return _is_futile(ctx, pod)
     if not surge_eligibility.may_fall_back(view, pod):
         return False
     if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
@@ -153,6 +158,21 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return False
     # A single replica goes down, which is worth it only if its successor can then start.
     return surge.get_desired(view, pod) > 1 or surge_room.is_in_the_way(view, pod, ctx.moment)
+
+
+def _is_futile(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether an optional surge is refused, has no room, fails or is late."""
+    view, moment = ctx.view, ctx.moment
+    if surge.is_replaced(view, pod):
+        return False
+    is_refused = any(map(surge.has_refused_pod, surge.list_replica_sets(view, pod)))
+    if is_refused or surge_room.lacks_room(view, pod, moment):
+        return True
+    is_new = moment.is_recent(surge.get_since(pod), MIN_ERROR_S)
+    has_failed = not is_new and surge.has_failing_new_pod(view, pod)
+    if not (has_failed or surge_timeout.is_late(view, pod, moment)):
+        return False
+    return not ctx.rollout.has_unready_surges  # The new pod is kept until the halt is recorded.
 
 
 def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
@@ -183,6 +203,9 @@ def _check_failure(ctx: MoveContext, pod: Pod) -> PodMove | None:
     cause = surge_failure.find_failure(ctx.view, pod, ctx.moment, ctx.drain.started)
     if cause is None:
         return None
+    is_optional = pod.is_released and surge_eligibility.is_optional(ctx.view, pod)
+    if is_optional and surge.is_replaced(ctx.view, pod):
+        return None  # Its eviction is refused, as it would be without the surge.
     if ctx.rollout.has_unready_surges:  # The new pod is kept until the halt has been recorded.
         return PodMove(MoveAction.WAIT, Reason.SURGING, surge.describe_wait(pod))
     return PodMove(MoveAction.KEEP, Reason.SURGE_FAILED, cause)

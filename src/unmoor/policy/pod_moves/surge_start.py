@@ -1,28 +1,36 @@
 """Finds a node's open surges, and decides when a PDB and ``maxSurge`` let one start."""
 
+from collections.abc import Iterable
+
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment
 from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, pdb_bypass, voluntary_drain
+from unmoor.policy.drain import drain, pdb_bypass
 from unmoor.policy.drain.rollout_deadline import is_still_protected
 from unmoor.policy.pod_moves import (
     second_surge,
     surge,
     surge_eligibility,
 )
+from unmoor.policy.workloads.deployments import get_deployment
+
+MAX_IN_FLIGHT_S = 30.0
+"""A release that was decided but never sent stops counting after this long."""
 
 
 def list_open(view: View, node: Node, moment: Moment) -> list[Pod]:
-    """Return the node's pods whose surges are running, or are yet to start."""
+    """Return the node's pods whose surges are running or yet to start, unless optional."""
     return [pod for pod in view.pods_on(node.name) if _is_open(view, pod, moment)]
 
 
 def _is_open(view: View, pod: Pod, moment: Moment) -> bool:
     if pod.is_released:
-        return not (pod.is_deleting or surge.is_replaced(view, pod))
+        is_over = pod.is_deleting or surge.is_replaced(view, pod)
+        return not (is_over or surge_eligibility.is_optional(view, pod))
     request = surge_eligibility.decide(view, pod)
     if request is None:
         return False
@@ -46,41 +54,27 @@ def is_requested_on(view: View, node_name: str) -> bool:
     return any(pod.is_released or surge_eligibility.decide(view, pod) for pod in pods)
 
 
-def may_release(
-    view: View, pod: Pod, deployment: Deployment, releasing: int, moment: Moment
-) -> bool:
-    """Return whether the Deployment's ``maxSurge`` allows one more released pod.
+def may_release(view: View, pod: Pod, releasing: Iterable[Pod], moment: Moment) -> bool:
+    """Return whether ``maxSurge`` allows the pod's release, in a step that has ``releasing``."""
+    if (deployment := get_deployment(view, pod)) is None:
+        return False
+    in_step = sum(get_deployment(view, other) is deployment for other in releasing)
+    return _count_surges(view, deployment, moment) + in_step < deployment.spec.max_surge
 
-    ``releasing`` of its pods are released in the same step. Nodes drain in parallel, so the pods on
-    the command's earlier nodes count too. With a ``maxSurge`` of 2, one released pod and one that
-    is yet to surge on an earlier node, this pod waits.
+
+@memoize(key=lambda deployment, moment: (deployment.uid, moment))
+def _count_surges(view: View, deployment: Deployment, moment: Moment) -> int:
+    """Nodes drain in parallel, so a release counts from the step that decides it.
+
+    A successor that is marked for a second surge goes first, and so counts too.
     """
-    ahead = _count_surges_ahead(view, deployment, pod.node_name, moment)
-    return ahead + releasing < deployment.spec.max_surge
-
-
-@memoize(key=lambda deployment, node_name, moment: (deployment.uid, node_name, moment))
-def _count_surges_ahead(view: View, deployment: Deployment, node_name: str, moment: Moment) -> int:
-    """A successor that is marked for a second surge also goes first."""
-    earlier_nodes = _list_earlier_nodes(view, node_name)
     siblings = surge.list_unreleased(view, view.replica_sets_owned_by(deployment.uid))
     due = second_surge.list_due(view, deployment, moment)
     return surge.count_marked(view, deployment).released + sum(
-        sibling.name in due
-        or (
-            sibling.node_name in earlier_nodes
-            and not is_still_protected(view, sibling, moment)
-            and surge_eligibility.will_surge(view, sibling)
-        )
-        for sibling in siblings
+        sibling.name in due or _is_being_released(view, sibling, moment) for sibling in siblings
     )
 
 
-def _list_earlier_nodes(view: View, node_name: str) -> set[str]:
-    """Name the nodes that precede this one in the command that drains it."""
-    node = view.node(node_name)
-    command = voluntary_drain.get_draining_command(view, node) if node else None
-    if command is None:
-        return set()
-    order = [ref.name for ref in command.nodes]
-    return set(order[: order.index(node_name)])
+def _is_being_released(view: View, pod: Pod, moment: Moment) -> bool:
+    sent = view.observation(QueryKind.RELEASE_IN_FLIGHT, pod.uid)
+    return sent is not None and moment.mono < sent.at.after(MAX_IN_FLIGHT_S)

@@ -198,8 +198,8 @@ def is_slow_workload(view: View, pod: Pod) -> bool:
 
 
 def estimate_last_eviction_s(view: View, limit: Limit, pod: Pod, count: int) -> float:
-    """Estimate how long the last of ``count`` pods like this one stays on its draining node."""
-    length_s = view.settings.load_balancer_wait_s + limit.estimate_moves_s(count)
+    """Estimate how long the last of ``count`` pods like this one may stay on its draining node."""
+    length_s = view.settings.load_balancer_wait_s + limit.without_surges().estimate_moves_s(count)
     # Only a pod that surges waits for its own successor.
     return length_s if surge_eligibility.will_surge(view, pod) else length_s - limit.batch_s
 

@@ -66,7 +66,6 @@ from unmoor.policy.rescheduling.remaining_pods import (
     make_group_lookup,
 )
 from unmoor.policy.verdict import Method
-from unmoor.policy.workloads import deployments
 from unmoor.policy.workloads.workload_health import Workload
 
 ORDERING_TIMEOUT_S = 60.0
@@ -383,10 +382,7 @@ def _make_kept_check(view: View, command: Disruption, moment: Moment) -> Callabl
             return False
         move = decision.decide(get_context(pod.node_name), pod)
         if move.action is MoveAction.SURGE:
-            deployment = deployments.get_deployment(view, pod)
-            return deployment is not None and not surge_start.may_release(
-                view, pod, deployment, 0, moment
-            )
+            return not surge_start.may_release(view, pod, (), moment)
         return move.reason in decision.REPLICA_REASONS
 
     return is_kept

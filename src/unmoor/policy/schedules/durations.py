@@ -10,6 +10,7 @@ from statistics import mean, median
 from typing import NamedTuple
 
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
+from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -21,12 +22,12 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import last_replica, surge_eligibility
-from unmoor.policy.pod_moves.batches import get_batch_size, goes_down
+from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility
+from unmoor.policy.pod_moves.batches import count_optional_surges, get_batch_size, goes_down
 from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.schedules.rounds import LAUNCH_S
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import workload_health
+from unmoor.policy.workloads import deployments, workload_health
 
 POD_START_S = 10
 """The least time that is assumed from a pod's termination until its replacement is ready."""
@@ -40,7 +41,7 @@ class Limit(NamedTuple):
     """A workload of which only some ``pods`` may move at once.
 
     A batch needs up to ``stop_s`` until its successors exist, and ``start_s`` until they are
-    available.
+    available. ``surging`` of the pods do so by optional surges, which may find no room.
     """
 
     workload: workload_health.Workload
@@ -48,6 +49,7 @@ class Limit(NamedTuple):
     stop_s: float
     start_s: float
     is_from_pdb: bool = False
+    surging: int = 0
 
     @property
     def batch_s(self) -> float:
@@ -55,6 +57,10 @@ class Limit(NamedTuple):
 
     def cap_stop(self, max_stop_s: float) -> Limit:
         return self._replace(stop_s=min(self.stop_s, max_stop_s))
+
+    def without_surges(self) -> Limit:
+        """Return the limit that a deadline can rely on."""
+        return self._replace(pods=self.pods - self.surging, surging=0)
 
     def estimate_moves_s(self, count: int) -> float:
         return ceil(count / self.pods) * self.batch_s
@@ -68,14 +74,18 @@ class Limit(NamedTuple):
 def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
     """Return the limit that a PDB or a rolling update sets for the pod's workload.
 
-    A PDB allows one more disruption for each of the ``starting`` pods, once that is ready.
+    A PDB allows one more disruption for each of the ``starting`` pods, once that is ready,
+    unless it replaces a released pod.
     """
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs, surging = drain.get_pdbs(view, pod), count_optional_surges(view, pod)
+    if starting and surging:
+        starting -= surge.count_marked(view, deployments.get_deployment(view, pod)).released
     allowed = [max(pdb.status.disruptions_allowed + starting, 1) for pdb in pdbs]
     size = min(filter(None, [*allowed, get_batch_size(view, pod)]), default=None)
     if size is None or (workload := workload_health.get_workload(view, pod)) is None:
         return None
-    return build_limit(view, pod, workload, size)._replace(is_from_pdb=size in allowed)
+    limit = build_limit(view, pod, workload, size + surging)
+    return limit._replace(is_from_pdb=size in allowed and not surging, surging=surging)
 
 
 def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:
@@ -171,10 +181,10 @@ def _estimate_replacement_s(
 ) -> int:
     evicted = [pod for member in nodes for pod in member.pods]
     grace_s = [get_effective_grace_s(view, moment, c.node, pod) for c in nodes for pod in c.pods]
-    uses = list[tuple[int, int]]()
+    uses, surging = list[tuple[int, int]](), count_pdb_surges(view, evicted)
     for pdb, used in count_pdb_use(view, evicted):
         in_round = _scale_to_round(used, pdb.status.current_healthy, len(nodes), at_once, sample_of)
-        uses.append((in_round, pdb.status.disruptions_allowed))
+        uses.append((in_round, pdb.status.disruptions_allowed + surging[pdb.key]))
     limited = _count_limited_in_round(view, nodes, at_once, sample_of)
     wait_s = estimate_replica_wait_s(view, moment, [c.node.name for c in nodes], evicted, limited)
     delay_s = view.settings.timing.cordon_propagation_delay_s
@@ -194,6 +204,16 @@ def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptio
     """Return each PDB with the number of disruptions that these evictions take from it."""
     used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
     return [(view.all(PDBS)[key], times) for key, times in sorted(used.items())]
+
+
+def count_pdb_surges(view: View, evicted: Iterable[Pod]) -> Counter[Key]:
+    """Return for each PDB how many more of these pods move at once by optional surges."""
+    by_owner = {pod.metadata.controller: pod for pod in evicted if pod.is_ready}
+    surging = Counter[Key]()
+    for pod in by_owner.values():
+        for pdb in drain.get_pdbs(view, pod):
+            surging[pdb.key] += count_optional_surges(view, pod)
+    return surging
 
 
 def estimate_drain_s(

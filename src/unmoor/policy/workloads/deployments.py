@@ -42,11 +42,12 @@ def has_stalled_rollout(view: View, pod: Pod) -> bool:
     deployment, revisions = get_deployment(view, pod), list_other_revisions(view, pod)
     if deployment is None or not revisions:
         return False
-    return _is_stalled(view, deployment, revisions)
+    return is_stalled(view, deployment, revisions)
 
 
 @memoize(key=lambda deployment, revisions: (deployment.uid, *(rs.uid for rs in revisions)))
-def _is_stalled(view: View, deployment: Deployment, revisions: list[ReplicaSet]) -> bool:
+def is_stalled(view: View, deployment: Deployment, revisions: list[ReplicaSet]) -> bool:
+    """Return whether the rollout to these ``revisions`` has stalled."""
     pods = [pod for revision in revisions for pod in list_replicas(view, revision.uid)]
     unready = [pod for pod in pods if not pod.is_ready]
     if unready and all(map(has_error, unready)):

@@ -177,7 +177,7 @@ class Interpreter:
         self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
 
     def record_in_flight(self, effects: tuple[AnyEffect, ...]) -> None:
-        """Show a step's evictions and load balancer exclusions to later steps, even if unsent.
+        """Show a step's evictions, releases and exclusions to later steps, even if unsent.
 
         Otherwise two drains could both take the one pod that a workload can spare.
         """
@@ -188,6 +188,9 @@ class Interpreter:
             elif isinstance(effect, Patch) and effect.excludes_from_load_balancers:
                 in_flight = Observation(self._clock.now(), result=True)
                 self._store.record(QueryKind.EXCLUSION_IN_FLIGHT, effect.ref.uid, in_flight)
+            elif isinstance(effect, Patch) and effect.releases_pod:
+                in_flight = Observation(self._clock.now(), result=True)
+                self._store.record(QueryKind.RELEASE_IN_FLIGHT, effect.ref.uid, in_flight)
 
     async def execute(
         self,
@@ -319,6 +322,8 @@ class Interpreter:
         problem = await self._write(effect.ref, lambda: self._patch(effect))
         if effect.ref.kind == PODS.kind:  # ``_write`` does not track the many evictions of pods.
             self._track_rejection(QueryKind.WRITE, effect.ref.uid, problem)
+        if effect.releases_pod:
+            self._store.forget_observation(QueryKind.RELEASE_IN_FLIGHT, effect.ref.uid)
         return problem
 
     async def _patch(self, effect: Patch) -> None:
