@@ -32,11 +32,11 @@ from tests.bench.harness import GIB, Benchmark, BenchSize, Figure
 from tests.bench.instruments import memory_mb
 from unmoor.model.config.settings import MOST_ALLOCATED
 from unmoor.model.state import scoring
-from unmoor.sim import karpenter, virtual_time
+from unmoor.sim import virtual_time
 from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
 from unmoor.sim.replay.run import replay
-from unmoor.sim.traces.generator import PROFILES, VERSION
+from unmoor.sim.traces.generator import PROFILES
 from unmoor.snapshot.instance_types import PriceSource
 
 NAME = "day"
@@ -142,12 +142,10 @@ def run(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
     sizes = {"hours": size.day_hours, "deployments": size.day_deployments}
     selected = size.day_traces.split(",")
     directory = directory or results.get_run_directory()
-    baselines = directory.with_name(
-        f"baselines-{size.day_baselines}-v{VERSION}.{karpenter.VERSION}"
-    )
+    baselines = results.get_baseline_directory(directory, size.day_baselines)
 
     def run_half(half: tuple[str, str], seed: str) -> dict[str, Any]:
-        parent = baselines if size.day_baselines and half[1] in policies.BASELINES else directory
+        parent = baselines if half[1] in policies.BASELINES else directory
         args = (*half, seed, *map(str, sizes.values()))
         return results.run_once(parent, __name__, *args, limit_s=LIMIT_S)
 

@@ -1,6 +1,7 @@
 """Benchmark types, and helpers that run servers and clients in separate processes."""
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -58,7 +59,7 @@ class BenchSize(NamedTuple):
     broken_jobs: int = 2
     drains_seeds: str = "901,902,903"
     """Do not tune on these either."""
-    rollout_cases: str = "busy,good,on-demand,stateful,bad"
+    rollout_cases: str = "busy,good,good-100,on-demand,stateful,bad"
     rollout_policies: str = "default,Balanced"
     rollout_seeds: str = "621,622,623"
     """Do not tune on these either."""
@@ -69,6 +70,10 @@ class BenchSize(NamedTuple):
     Seed 622 has a PDB under which 23 slowly starting pods move one at a time, for over an hour.
     """
     rollout_jobs: int = 1
+    rollout_earlier: str = ""
+    """A commit with whose unmoor ``rollout-simulated`` also compares this one."""
+    rollout_baselines: str = ""
+    """A name under which the replays of Karpenter are kept for later runs."""
     kill_every_s: int = 0
     """How often ``rollout-real`` kills unmoor's controller, or 0. Such a run is not published."""
 
@@ -123,11 +128,12 @@ def start_server(*arguments: str) -> Iterator[tuple[str, int]]:
             process.wait()
 
 
-def run_client(*arguments: str, limit_s: float = LIMIT_S) -> dict[str, Any]:
-    """Run a client process and return its measurements."""
+def run_client(*arguments: str, limit_s: float = LIMIT_S, tree: Path = ROOT) -> dict[str, Any]:
+    """Run a client process with the ``src/`` of a tree, and return its measurements."""
     process = subprocess.run(
         [sys.executable, "-m", *arguments],
         cwd=ROOT,
+        env=os.environ | {"PYTHONPATH": str(tree / "src")},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         text=True,

@@ -114,7 +114,7 @@ def describe_runs(published: dict[str, Any]) -> str:
     """Return the commands that measured the page, by version, and then each caveat once."""
     # An option applies to the whole command, so only benchmarks with the same options share one.
     commands: dict[str, dict[tuple[str, ...], list[str]]] = {}
-    caveats: dict[str, list[str]] = {}
+    caveats: dict[str, dict[str, None]] = {}
     shown = (name for name in published if name not in registry.ONLY_IN_DATA)
     # `head-to-head-trace` comes first, because `calibration` reads its results.
     for name in sorted(shown, key=lambda name: name != trace_head_to_head.NAME):
@@ -123,13 +123,13 @@ def describe_runs(published: dict[str, Any]) -> str:
             options = tuple(list_options(name, record))
             commands.setdefault(version, {}).setdefault(options, []).append(name)
             for caveat in list_caveats(name, record):
-                caveats.setdefault(caveat, []).append(f"`BENCH={name}`")
+                caveats.setdefault(caveat, {})[f"`BENCH={name}`"] = None
     parts = []
     for version, runs in commands.items():
         lines = (f'make bench BENCH="{" ".join((*n, *options))}"' for options, n in runs.items())
         parts += [f"These commands measured {version}:", "\n".join(("```sh", *lines, "```"))]
     if caveats:
-        parts.append("\n".join(f"- {_join(names)} {caveat}" for caveat, names in caveats.items()))
+        parts.append("\n".join(f"- {_join([*names])} {text}" for text, names in caveats.items()))
     return "\n\n".join(parts)
 
 
@@ -167,7 +167,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
         static.append(
             tables.Comparison(title, describe_karpenter(published["head-to-head"]), found)
         )
-    rollouts = [comparison for _, comparison in tables.list_rollouts(published)]
+    rollouts = [comparison for _, _, comparison in tables.list_rollouts(published)]
 
     def render_optional(name: str, render: Callable[[tables.Figures], str]) -> str:
         return render(figures[name]) if name in published else ""
@@ -203,11 +203,12 @@ def build_record(name: str, result: dict[str, Any], earlier: dict[str, Any]) -> 
     record = {key: value for key, value in result.items() if key != "raw"}
     raw = result["raw"]
     record["figures"] = [figure._asdict() for figure in registry.BENCHMARKS[name].read(raw)]
-    if name != rollout.REAL:
+    if name not in {rollout.REAL, rollout.SIMULATED}:
         return record
-    if "bad" in raw["cases"] and (series := ready_chart.select_series(raw["cases"]["bad"])):
+    bad = raw["cases"].get("bad") if name == rollout.REAL else None
+    if bad and (series := ready_chart.select_series(bad)):
         record["series"] = {"bad": series}
-    # Each real case takes hours, so a run of some cases leaves the others published.
+    # A case can take hours, so a run of some cases leaves the others published.
     if kept := list(keep_other_cases(list_records(earlier, name), set(raw["cases"]))):
         record[EARLIER] = kept
     return record

@@ -68,17 +68,24 @@ def get_run_directory() -> Path:
     return RUNS / (revision if is_committed else f"{revision}-{time.time_ns()}")
 
 
+def get_baseline_directory(runs: Path, name: str) -> Path:
+    """Return where Karpenter's replays are saved. With a name, they outlast changes to ``src/``."""
+    version = f"v{generator.VERSION}.{karpenter.VERSION}"
+    return runs.with_name(f"baselines-{name}-{version}") if name else runs
+
+
 def run_once(
     directory: Path,
     *arguments: str,
     limit_s: float,
     has_errors: Callable[[dict[str, Any]], bool] = lambda _: False,
+    tree: Path = ROOT,
 ) -> dict[str, Any]:
     """Return the saved result of a client process. Run it if there is none without errors."""
     file = directory / f"{'-'.join(arguments)}.json"
     if not file.exists() or has_errors(json.loads(file.read_text())):
         print(f"{file.stem}: started", file=sys.stderr)
-        write_json(file, run_client(*arguments, limit_s=limit_s))
+        write_json(file, run_client(*arguments, limit_s=limit_s, tree=tree))
     print(f"{file.stem}: saved in {directory}", file=sys.stderr)
     return json.loads(file.read_text())
 

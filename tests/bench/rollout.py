@@ -4,10 +4,14 @@ make bench BENCH=rollout               both of the following
 make bench BENCH=rollout-simulated     beside the model, as `unmoor sim replay --rollout` does
 make bench BENCH=rollout-real          beside real Karpenter; logs stay in .benchmarks/rollout-real
 
-The clusters are those of the traces, with a budget of 10 %. The workloads of the case ``busy``
-deploy and scale throughout, and those of the others stand still. Both controllers run with each
-policy, and unmoor has the defaults of a new adoption. After a real run, unmoor gets some time to
-finish its commands, and whatever it leaves behind then is an error.
+The clusters are those of the traces, with a budget of 10 %, or of 100 % in the cases whose names
+end with ``-100``. The workloads of the case ``busy`` deploy and scale throughout, and those of the
+others stand still. Both controllers run with each policy, and unmoor has the defaults of a new
+adoption. After a real run, unmoor gets some time to finish its commands, and whatever it leaves
+behind then is an error.
+
+With ``--rollout-earlier COMMIT``, the simulated form also runs that commit's unmoor in that
+commit's simulator. ``--rollout-baselines NAME`` keeps Karpenter's replays as in ``day``.
 
 With ``--kill-every-s 240``, a real run kills and restarts unmoor's controller every four minutes.
 """
@@ -19,18 +23,27 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from dataclasses import dataclass
-from functools import partial
 from itertools import product
+from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple
 
 import msgspec
 
-from tests.bench import head_to_head, leftovers, policies, results, trace_head_to_head, unfinished
+from tests.bench import (
+    head_to_head,
+    leftovers,
+    policies,
+    results,
+    rollout_goals,
+    rollout_replay,
+    trace_head_to_head,
+    unfinished,
+)
 from tests.bench.availability_meter import BELOW_FLOOR, WORKLOADS, AvailabilityMeter
-from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
+from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure, extract_trees
 from tests.bench.head_to_head import POOL
 from tests.support.e2e.karpenter import Karpenter
 from tests.support.e2e.watching import watch
@@ -39,30 +52,41 @@ from unmoor.model.config.settings import Settings
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, Clock
-from unmoor.sim import virtual_time
-from unmoor.sim.replay import trace_cluster
 from unmoor.sim.replay.report import ReplayScenario
-from unmoor.sim.replay.rollout import STAGES, RolloutPlayer
-from unmoor.sim.replay.run import replay
-from unmoor.sim.replay.world import Restored
+from unmoor.sim.replay.rollout import STAGES, RolloutPlayer, Template
 from unmoor.sim.traces.generator import PROFILES
 from unmoor.sim.traces.objects import send_events
-from unmoor.snapshot.instance_types import PriceSource
-from unmoor.snapshot.types import ClusterSnapshot
 
 SIMULATED, REAL = "rollout-simulated", "rollout-real"
+DEFAULT_BUDGET = "10%"
 WATCHED = (*trace_head_to_head.WATCHED, kinds.DISRUPTIONS, kinds.PDBS)
+
+
+class RolloutCase(NamedTuple):
+    trace: str
+    template: Template
+    title: str
+    budget: str = DEFAULT_BUDGET
+
+    def describe(self, nodes: float) -> str:
+        budget = "" if self.budget == DEFAULT_BUDGET else f", budget {self.budget[:-1]} %"
+        return f"{self.title} on {nodes:.0f} nodes{budget}"
+
+
 CASES = {
-    "busy": ("busy", "good", "a good image during deploys"),
-    "good": ("services", "good", "a good image"),
-    "on-demand": ("wide-on-demand", "good", "a good image without spot"),
-    "stateful": ("stateful", "good", "a good image with StatefulSets"),
-    "bad": ("services", "bad", "a bad image"),
+    "busy": RolloutCase("busy", "good", "a good image during deploys"),
+    "busy-100": RolloutCase("busy", "good", "a good image during deploys", "100%"),
+    "good": RolloutCase("services", "good", "a good image"),
+    "good-100": RolloutCase("services", "good", "a good image", "100%"),
+    "on-demand": RolloutCase("wide-on-demand", "good", "a good image without spot"),
+    "stateful": RolloutCase("stateful", "good", "a good image with StatefulSets"),
+    "stateful-100": RolloutCase("stateful", "good", "a good image with StatefulSets", "100%"),
+    "bad": RolloutCase("services", "bad", "a bad image"),
 }
-"""The trace, the template and the title of each case."""
 SAMPLE_S = 2
 LAST_PODS_S = 120
 """After a rollout, the series of ready pods continues until all are ready, or for this long."""
+REPLAY_LIMIT_S = 2 * 3600
 START_INTERVAL_S = 90
 """Control planes that start together on a small machine are not ready in time."""
 _SHARED = {
@@ -112,34 +136,12 @@ WITH_RANGE = ("rolloutSeconds", "pricePerHourAfter", "nodesAfter")
 LEFT_BEHIND, RESTARTS = "leftBehind", "restarts"
 
 
-def measure_simulated(scenario: ReplayScenario, pairs: Sequence[policies.Pair]) -> dict[str, Any]:
-    snapshot = trace_cluster.build_snapshot(scenario.generate_trace(), scenario.seed, PriceSource())
-    totals = {}
-    for name in (name for pair in pairs for name in pair.runs):
-        own = msgspec.structs.replace(scenario, **policies.get_scenario_fields(name))
-        totals[name] = virtual_time.run(_replay(snapshot, own))
-    return totals
-
-
-async def _replay(snapshot: ClusterSnapshot, scenario: ReplayScenario) -> dict[str, Any]:
-    started: list[tuple[Store, AvailabilityMeter]] = []
-
-    def on_start(env: Restored) -> None:
-        started.append((env.ctx.store, AvailabilityMeter(env.ctx.store, env.clock)))
-
-    report = await replay(snapshot, scenario, on_start=on_start)
-    assert not report.crashes, report.crashes
-    totals = msgspec.to_builtins(report.stats) | msgspec.to_builtins(report.rollout)
-    [(store, availability)] = started
-    totals[unfinished.BLOCKING_PDBS] = unfinished.find_blocking_pdbs(store)
-    return totals | availability.get_result()
-
-
 def measure_real(
-    scenario: ReplayScenario, pairs: Sequence[policies.Pair], kill_every_s: int
+    scenario: ReplayScenario, budget: str, pairs: Sequence[policies.Pair], kill_every_s: int
 ) -> dict[str, Any]:
     """The two runs of a policy go at the same time, and the policies take turns."""
-    directory = ROOT / ".benchmarks" / REAL / f"{scenario.trace}-{scenario.rollout}-{scenario.seed}"
+    label = f"{scenario.trace}-{scenario.rollout}-{budget.removesuffix('%')}-{scenario.seed}"
+    directory = ROOT / ".benchmarks" / REAL / label
     shutil.rmtree(directory, ignore_errors=True)
     trace, database = scenario.generate_trace(), directory / "database"
     trace_head_to_head.prepare_database(trace, database)
@@ -148,6 +150,8 @@ def measure_real(
         async with AsyncExitStack() as stack:
             store = Store()
             api = await watch(stack, karpenter.plane, store, WATCHED)
+            pool = kinds.NODE_POOLS.ref(POOL)
+            await api.patch(pool, rollout_replay.build_budget_patch(await api.get(pool), budget))
             cluster = RealCluster(karpenter, store, api, SystemClock())
             totals[name] = await play(name, cluster, scenario, killer)
 
@@ -234,24 +238,63 @@ async def play(
 
 
 def build_scenario(case: str, seed: int, deployments: int, minutes: int) -> ReplayScenario:
-    trace, template, _ = CASES[case]
-    hours = minutes / 60 / (2 if template == "bad" else 1)
-    size = {"seed": seed, "deployments": deployments, "hours": hours}
-    return ReplayScenario(trace=trace, rollout=template, mode="beside", churn=0, **size)
+    own = CASES[case]
+    return rollout_replay.build_scenario(own.trace, own.template, seed, deployments, minutes)
 
 
-def run(name: str, size: BenchSize) -> dict[str, Any]:
-    """Measure each case and seed in a process of its own. One that fails is counted."""
+def run_real(size: BenchSize) -> dict[str, Any]:
     options = (size.rollout_deployments, size.rollout_minutes, size.rollout_policies)
-    sizes = tuple(map(str, (*options, size.kill_every_s if name == REAL else 0)))
+    sizes = tuple(map(str, (*options, size.kill_every_s)))
     pair_s = size.rollout_minutes * 60 + leftovers.LIMIT_S
     limit_s = trace_head_to_head.SETUP_LIMIT_S + len(policies.PAIRS) * pair_s
-    run_case = partial(results.run_once, results.get_run_directory(), limit_s=limit_s)
+    directory = results.get_run_directory()
+
+    def compare(case: str, seed: str) -> dict[str, Any]:
+        return results.run_once(directory, __name__, case, seed, *sizes, limit_s=limit_s)
+
+    return _run_cases(size, compare, START_INTERVAL_S if size.rollout_jobs > 1 else 0)
+
+
+def run_simulated(size: BenchSize, directory: Path | None = None) -> dict[str, Any]:
+    """Each replay is saved on its own, so that those which cannot change are not repeated."""
+    directory = directory or results.get_run_directory()
+    kept = results.get_baseline_directory(directory, size.rollout_baselines)
+    pairs = [policies.PAIRS[name] for name in size.rollout_policies.split(",")]
+    earlier = size.rollout_earlier
+
+    def compare(case: str, seed: str) -> dict[str, Any]:
+        trace, template, _, budget = CASES[case]
+        sizes = (str(size.rollout_deployments), str(size.rollout_minutes))
+
+        def replay(parent: Path, name: str, tree: Path = ROOT) -> dict[str, Any]:
+            arguments = (rollout_replay.__name__, name, trace, template, budget, seed, *sizes)
+            return results.run_once(parent, *arguments, limit_s=REPLAY_LIMIT_S, tree=tree)
+
+        runs = {}
+        for pair in pairs:
+            runs[pair.karpenter] = replay(kept, pair.karpenter)
+            runs[pair.unmoor] = replay(directory, pair.unmoor)
+        if earlier and (own := runs.get(policies.DEFAULT_PAIR.unmoor)):
+            source = results.get_revision(f"{earlier}:src").removesuffix(results.MODIFIED)
+            parent = directory.with_name(source)
+            own[rollout_goals.EARLIER] = replay(
+                parent, policies.DEFAULT_PAIR.unmoor, trees["before"]
+            )
+        return runs
+
+    with extract_trees(earlier) if earlier else nullcontext({}) as trees:
+        return _run_cases(size, compare, 0)
+
+
+def _run_cases(
+    size: BenchSize, compare: Callable[[str, str], dict[str, Any]], interval_s: float
+) -> dict[str, Any]:
+    """Compare the controllers on each case and seed. A comparison that fails is counted."""
     jobs = {}
     with ThreadPoolExecutor(size.rollout_jobs) as pool:
         for key in product(size.rollout_cases.split(","), size.rollout_seeds.split(",")):
-            jobs[key] = pool.submit(run_case, __name__, name, *key, *sizes)
-            time.sleep(START_INTERVAL_S if name == REAL and size.rollout_jobs > 1 else 0)
+            jobs[key] = pool.submit(compare, *key)
+            time.sleep(interval_s)
     cases: dict[str, Any] = {}
     for (case, seed), job in jobs.items():
         if not job.exception():
@@ -265,14 +308,21 @@ def run(name: str, size: BenchSize) -> dict[str, Any]:
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the means over the seeds."""
     yield Figure("runs that failed", len(raw["failed"]), "", counts_errors=True)
-    for case, seeds in raw["cases"].items():
-        yield Figure(f"{case}: seeds", len(seeds), "")
-        runs = {
+    cases = {
+        case: {
             name: [_flatten(seed[name], bake_s, raw["limit_s"]) for seed in seeds.values()]
             for name in next(iter(seeds.values()))
             for bake_s in [0 if name in policies.BASELINES else raw["bake_s"]]
         }
+        for case, seeds in raw["cases"].items()
+    }
+    for case, runs in cases.items():
+        yield Figure(f"{case}: seeds", len(raw["cases"][case]), "")
         yield from _list_figures(case, runs)
+    for case, runs in cases.items():
+        if CASES[case].template == "good":
+            budgets = [own for other, own in cases.items() if CASES[other][:2] == CASES[case][:2]]
+            yield from rollout_goals.list_figures(case, runs, budgets)
 
 
 def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
@@ -285,7 +335,7 @@ def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
     if checked := [run[LEFT_BEHIND] for run in every_run if LEFT_BEHIND in run]:
         count = sum(map(len, checked))
         yield Figure(f"{case}: things that unmoor left behind", count, "", counts_errors=True)
-    trace, template, _ = CASES[case]
+    trace, template, _, _ = CASES[case]
     measures = dict(MEASURES[template])
     if PROFILES[trace].changes_during_rollouts:
         del measures["evictionsPerMovedPod"]  # The pods of a deploy would count as moved again.
@@ -304,21 +354,21 @@ def _list_figures(case: str, runs: policies.Runs) -> Iterator[Figure]:
 def _flatten(result: dict[str, Any], bake_s: float, limit_s: float) -> dict[str, Any]:
     if result["driftedNodesAfter"]:  # The recorded time would end at the last removal.
         result, bake_s = result | {"rolloutSeconds": limit_s}, 0
+    if earlier := result.get(rollout_goals.EARLIER):
+        result = result | {rollout_goals.EARLIER: _flatten(earlier, bake_s, limit_s)}
     without_bake = {"secondsWithoutBake": max(result["rolloutSeconds"] - bake_s, 0)}
     stages = {f"stage {name}": seconds for name, seconds in result["secondsPerNode"].items()}
     return result | stages | without_bake
 
 
-BENCHMARKS = tuple(Benchmark(name, partial(run, name), read) for name in (SIMULATED, REAL))
+BENCHMARKS = (Benchmark(SIMULATED, run_simulated, read), Benchmark(REAL, run_real, read))
 
 
-def _measure(benchmark: str, case: str, *options: str) -> dict[str, Any]:
+def _measure(case: str, *options: str) -> dict[str, Any]:
     *numbers, policy_names, kill_every_s = options
     scenario = build_scenario(case, *map(int, numbers))
     pairs = [policies.PAIRS[name] for name in policy_names.split(",")]
-    if benchmark == REAL:
-        return measure_real(scenario, pairs, int(kill_every_s))
-    return measure_simulated(scenario, pairs)
+    return measure_real(scenario, CASES[case].budget, pairs, int(kill_every_s))
 
 
 if __name__ == "__main__":

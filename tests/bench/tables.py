@@ -266,40 +266,43 @@ def describe_rollout_losses(comparisons: Iterable[Comparison]) -> str:
     return f"Karpenter wins these measures in at least one kind of rollout: {won}." if won else ""
 
 
-def list_rollouts(published: dict[str, Any]) -> Iterator[tuple[str, Comparison]]:
-    """Yield each case that was measured. Those beside real Karpenter come first."""
+def list_rollouts(published: dict[str, Any]) -> Iterator[tuple[str, str, Comparison]]:
+    """Yield each measured case with unmoor's version. Those beside real Karpenter come first."""
     for name in (rollout.REAL, rollout.SIMULATED):
         for record in records.list_records(published, name):
             baseline = records.describe_karpenter(record) if name == rollout.REAL else MODEL
-            figures = records.load_figures(record)
-            for case, (_, _, title) in rollout.CASES.items():
+            figures, version = records.load_figures(record), record["machine"]["unmoor"]
+            for case, own in rollout.CASES.items():
                 if nodes := figures.get(f"{case}: nodes before"):
-                    sized = f"{title} on {nodes.value:.0f} nodes"
-                    yield case, Comparison(sized, baseline, figures, f"{case}, ")
+                    title = own.describe(nodes.value)
+                    yield case, version, Comparison(title, baseline, figures, f"{case}, ")
 
 
 def render_rollouts(published: dict[str, Any]) -> str:
-    """Return the real rollouts with a column for each case, and the simulated ones with a row."""
+    """Return the real rollouts with a column for each case, and the simulated ones with a row.
+
+    Each pair of versions has its own table.
+    """
     columns: dict[str, list[list[str]]] = {}
-    simulated = []
-    for case, comparison in list_rollouts(published):
+    simulated: dict[str, list[tuple[str, ...]]] = {}
+    for case, version, comparison in list_rollouts(published):
         seeds = comparison.figures[f"{case}: seeds"]
         title = f"{comparison.title}, {pluralize(round(seeds.value), 'seed')}"
+        versions = f"{comparison.baseline} / unmoor {version}"
         for c in comparison.split_by_policy():
             if c.baseline == MODEL:
                 label = "the same with `Balanced`" if c.pair.policy else title
-                simulated.append((label, *_summarize_rollout(case, c)))
+                simulated.setdefault(versions, []).append((label, *_summarize_rollout(case, c)))
             else:
-                corner = f"{c.baseline} / unmoor{BALANCED_TITLE if c.pair.policy else ''}"
+                corner = versions + (BALANCED_TITLE if c.pair.policy else "")
                 columns.setdefault(corner, []).append([title, *_format_rollout(case, c)])
     tables = []
     for corner, cases in columns.items():
         labels = (corner, *ROLLOUT_ROWS, TIME_DIFFERENCE, *UNFINISHED_ROWS)
         header, *rows = zip(labels, *cases, strict=True)
         tables.append(render_table(header, (row for row in rows if any(row[1:]))))
-    if simulated:
-        header = (f"{MODEL} / unmoor", *ROLLOUT_SUMMARY, TIME_DIFFERENCE)
-        tables.append(render_table(header, simulated))
+    for corner, summaries in simulated.items():
+        tables.append(render_table((corner, *ROLLOUT_SUMMARY, TIME), summaries))
     return "\n\n".join(tables)
 
 
@@ -313,7 +316,7 @@ def _summarize_rollout(case: str, comparison: Comparison) -> Iterator[str]:
     """The times of unfinished runs cannot be compared, so their counts stand in that cell."""
     yield from map(comparison.format_pair, ROLLOUT_SUMMARY)
     counts, causes = _format_unfinished(case, comparison)
-    yield f"unfinished: {counts}" if causes else comparison.format_change(TIME)
+    yield f"unfinished: {counts}" if causes else comparison.format_pair(TIME)
 
 
 def _format_unfinished(case: str, comparison: Comparison) -> tuple[str, str]:

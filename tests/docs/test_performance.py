@@ -28,11 +28,13 @@ from tests.bench import (
     registry,
     results,
     rollout,
+    rollout_goals,
     tables,
     trace_head_to_head,
     unfinished,
 )
 from tests.bench.harness import ROOT, Benchmark, BenchSize, Figure
+from tests.bench.rollout_replay import FORECAST
 from tests.bench.scheduling_meter import SchedulingMeter
 from tests.promise.drainers import DRAINERS
 from tests.support import builders
@@ -369,13 +371,13 @@ def test_the_readme_has_the_real_rollout_and_the_page_has_each_policy(saved) -> 
 
     assert "time to replace the pool | 11 min | 15 min |" in files["README.md"]
     assert "runs stopped" not in files["README.md"]
-    real, _, simulated = files[page.PAGE].partition("| model of Karpenter / unmoor |")
-    default, _, balanced = real.partition("/ unmoor with `Balanced`")
+    real, _, simulated = files[page.PAGE].partition("| model of Karpenter / unmoor ")
+    default, _, balanced = real.partition("with `Balanced` under both")
     assert "| time until done | 650 s / 900 s |" in default
     assert "| time until done | 600 s / 800 s |" in balanced
     assert "| unmoor's difference in time | +33.3 % (+33.3 to +33.3) |" in balanced
-    assert "9 nodes, 1 seed | 0 / 0 | 0 / 0 | 0 / 0 | +7.7 % (+7.7 to +7.7) |" in simulated
-    assert "| the same with `Balanced` | 0 / 0 | 0 / 0 | 0 / 0 | +33.3 % (" in simulated
+    assert "9 nodes, 1 seed | 0 / 0 | 0 / 0 | 0 / 0 | 650 s / 700 s |" in simulated
+    assert "| the same with `Balanced` | 0 / 0 | 0 / 0 | 0 / 0 | 600 s / 800 s |" in simulated
     assert "| nodes ten minutes later | 0 / 0 |" in default
     assert "| evictions | 0 / 0 |" in files[page.PAGE]
     assert "rollout: time until done." in get_section(files, "Where Karpenter wins")
@@ -451,7 +453,12 @@ def make_rollouts(case: str, *workloads_down: int) -> dict:
         counts = {"workloads": 20, "workloadsDown": down, "workloadsBelowFloor": 2 * down}
         pods = [(0, 50, 50), (90, 50 - down, 50), (1000, 50, 50)]
         series = {"readyPods": pods, "templateChangeSeconds": [2, 900]}
-        return dict.fromkeys(rollout.MEASURES[case], 0) | others | counts | series
+        return (
+            dict.fromkeys(rollout.MEASURES[rollout.CASES[case].template], 0)
+            | others
+            | counts
+            | series
+        )
 
     seeds = {n: {"Karpenter": make_run(n), "unmoor": make_run(0)} for n in workloads_down}
     raw = {"cases": {case: seeds}, "failed": [], "bake_s": 180, "limit_s": 3000}
@@ -492,7 +499,7 @@ def test_a_real_case_that_is_not_repeated_stays_with_its_versions(saved) -> None
 
     assert "unmoor 9.0 and Karpenter 2.0: bad image, 1 run on 9 nodes." in files["README.md"]
     assert "unmoor 9.0 and Karpenter 2.1: good image, 1 run on 9 nodes." in files["README.md"]
-    assert "| Karpenter 2.0 / unmoor | a bad image" in files[page.PAGE]
+    assert "| Karpenter 2.0 / unmoor 9.0 | a bad image" in files[page.PAGE]
     assert page.READY_CHART in files
 
     files, _ = publish(make_rollouts("bad", 3), published)
@@ -500,6 +507,61 @@ def test_a_real_case_that_is_not_repeated_stays_with_its_versions(saved) -> None
     assert "Karpenter 2.0" not in files["README.md"] + files[page.PAGE]
     assert "went down | 3 of 20 |" in files["README.md"]
     assert "went down | 7 of 20 |" in files["README.md"]
+
+
+def make_both_budgets() -> dict:
+    """Karpenter is faster with the default budget, and unmoor with the large one."""
+    result = make_rollouts("good", 5, 6)
+    cases = result["raw"]["cases"]
+    cases |= make_rollouts("good-100", 5, 6)["raw"]["cases"]
+    for case, seconds in (("good", (1000, 900)), ("good-100", (1200, 500))):
+        for runs in cases[case].values():
+            runs["Karpenter"]["rolloutSeconds"], runs["unmoor"]["rolloutSeconds"] = seconds
+    return result
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        (rollout.REAL, "| time until done | 1,000 s / 900 s | 1,200 s / 500 s |"),
+        (rollout.SIMULATED, "budget 100 %, 2 seeds | 11 / 0 | 5.5 / 0 | 0 / 0 | 1,200 s / 500 s |"),
+    ],
+)
+def test_the_page_has_both_budgets_beside_the_cases_of_an_older_version(saved, name, cells) -> None:
+    older = make_rollouts("stateful", 5)
+    older["machine"] |= {"unmoor": "8.0"}
+    published = json.loads(page.render_results(saved | {name: older})[page.DATA])
+
+    text = page.render_results({name: make_both_budgets()}, published)[page.PAGE]
+
+    new, _, old = text.partition(" / unmoor 9.0 |")[2].partition(" / unmoor 8.0 |")
+    assert "a good image on 9 nodes, 2 seeds |" in new
+    assert "a good image on 9 nodes, budget 100 %, 2 seeds |" in new
+    assert "1,000 s / 900 s" in new
+    assert cells in new
+    assert "a good image with StatefulSets on 9 nodes, 1 seed |" in old
+
+
+def test_the_summary_of_a_rollout_compares_sums_and_judges_the_forecast() -> None:
+    raw = make_both_budgets()["raw"]
+    seeds = raw["cases"]["good-100"].values()
+    for runs, forecast_s, evictions in zip(seeds, (550, 350), (10, 30), strict=True):
+        earlier = runs["unmoor"] | {"evictions": evictions}
+        runs["unmoor"] |= {"evictions": 22, FORECAST: forecast_s, rollout_goals.EARLIER: earlier}
+
+    figures = {f.name: f.value for f in rollout.read(raw)}
+
+    expected = {
+        "workloads below their floor": 0,
+        "time / Karpenter's": 500 / 1200,
+        "time / Karpenter's with its better budget": 0.5,
+        "evictions / the earlier commit's": 1.1,
+        "error of the forecast, mean size": 20,
+        "error of the forecast, lowest": -30,
+    }
+    assert {key: figures[f"good-100, summary: {key}"] for key in expected} == pytest.approx(
+        expected
+    )
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from tests.bench import (
     policies,
     results,
     rollout,
+    rollout_replay,
     unfinished,
 )
 from tests.bench.harness import ROOT, BenchSize
@@ -97,9 +98,9 @@ def test_a_stopped_rollout_names_the_pdb_that_blocks_its_nodes():
     """The four pods of app-0 need 179 s to start, and its PDB lets them move one at a time."""
     scenario = rollout.build_scenario("good", seed=2, deployments=3, minutes=8)
 
-    runs = rollout.measure_simulated(scenario, [policies.DEFAULT_PAIR])
+    for name in policies.DEFAULT_PAIR.runs:
+        run = rollout_replay.measure(name, scenario, rollout.DEFAULT_BUDGET)
 
-    for run in runs.values():
         blocking = run[unfinished.BLOCKING_PDBS]
         assert not run["isFinished"]
         assert 0 < len(blocking) <= run["driftedNodesAfter"]
