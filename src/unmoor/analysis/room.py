@@ -11,7 +11,7 @@ These pods are not checked:
 - Pods whose devices or volumes cannot be simulated have an unknown outcome.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -20,9 +20,9 @@ from msgspec.structs import replace
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import filter_all_nodes, iter_feasible_nodes
-from unmoor.engine.kube_scheduler.schedule_one import bind_until_stable, schedule_pod
+from unmoor.engine.kube_scheduler.schedule_one import FitError, bind_until_stable, count_reasons
 from unmoor.engine.pods.replacement import describe_pinned_node
-from unmoor.engine.reasons import Constraint
+from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.scheduling import filters
 from unmoor.model import names, resources
 from unmoor.model.core import taint
@@ -65,7 +65,7 @@ class RoomCheck:
 
     def __init__(self, view: View) -> None:
         self._view, self._usage = view, SchedulerPodCache()
-        self._nodes = [_to_state_node(view, node) for node in view.sorted(NODES)]
+        self._nodes = [to_state_node(view, node) for node in view.sorted(NODES)]
 
     def find_unplaced(self, drained: Collection[str]) -> list[UnplacedPod]:
         """Return the pods that would stay Pending while all these nodes are cordoned."""
@@ -75,18 +75,16 @@ class RoomCheck:
         pinned = [pod for pod in pods if describe_pinned_node(self._view, pod)]
         pods = [pod for pod in pods if not filters.prefilter_pod(cache.get_pod_info(pod))]
 
-        def rank(pod: Pod) -> tuple[object, ...]:
-            info = cache.get_pod_info(pod)
-            sizes = (-info.requests.get(name, 0) for name in (resources.CPU, resources.MEMORY))
-            return (cache.matching_nodes(info).bit_count(), *sizes, pod.key)
-
         def bind(pod: Pod) -> bool:
             info = cache.get_pod_info(pod)
             if (node := next(iter_feasible_nodes(info, cache), None)) is not None:
                 cache.assume(node.name, info)
             return node is not None
 
-        unplaced = [_explain(pod, cache) for pod in bind_until_stable(sorted(pods, key=rank), bind)]
+        unplaced = []
+        for pod in bind_until_stable(sort_for_binding(pods, cache), bind):
+            failures = filter_all_nodes(cache.get_pod_info(pod), cache)
+            unplaced.append(explain(pod, dict(zip(cache.nodes, failures, strict=True))))
         unplaced += (
             UnplacedPod(pod, UnplacedCause.PINNED, describe_pinned_node(self._view, pod))
             for pod in pinned
@@ -108,19 +106,29 @@ class RoomCheck:
         node = self._view.node(name)
         if node is None or node.node_pool_name:
             return []
-        return [
-            pod
-            for pod in self._view.pods_on(name)
-            if _takes_room(pod) and not (pod.is_daemon_or_static or pod.spec.resource_claims)
-            if not (pod.is_bare or pod.is_released)
-        ]
+        return [*filter(needs_room, self._view.pods_on(name))]
+
+
+def needs_room(pod: Pod) -> bool:
+    """Return whether the pod's eviction creates a pod whose room can be checked."""
+    is_skipped = pod.is_daemon_or_static or pod.spec.resource_claims
+    return _takes_room(pod) and not (is_skipped or pod.is_bare or pod.is_released)
+
+
+def sort_for_binding(pods: Iterable[Pod], cache: Cache) -> list[Pod]:
+    def rank(pod: Pod) -> tuple[object, ...]:
+        info = cache.get_pod_info(pod)
+        sizes = (-info.requests.get(name, 0) for name in (resources.CPU, resources.MEMORY))
+        return (cache.matching_nodes(info).bit_count(), *sizes, pod.key)
+
+    return sorted(pods, key=rank)
 
 
 def _takes_room(pod: Pod) -> bool:
     return not (pod.is_terminal or pod.is_deleting) and (pod.spec.priority or 0) >= 0
 
 
-def _to_state_node(view: View, node: Node) -> StateNode:
+def to_state_node(view: View, node: Node) -> StateNode:
     state = Cache(view).to_state_node(node)
     is_closed = node.is_cordoned or node.is_deleting or not node.is_ready
     taints = (t for t in state.taints if is_closed or t.key not in _CONDITION_TAINTS)
@@ -138,11 +146,11 @@ def _empty(node: StateNode) -> StateNode:
     )
 
 
-def _explain(pod: Pod, cache: Cache) -> UnplacedPod:
-    info = cache.get_pod_info(pod)
+def explain(pod: Pod, failures_by_node: Mapping[str, tuple[FilterFailure, ...]]) -> UnplacedPod:
+    """Say why a pod fits on none of these nodes."""
     others = [
         {failure.constraint for failure in failures}
-        for name, failures in zip(cache.nodes, filter_all_nodes(info, cache), strict=True)
+        for name, failures in failures_by_node.items()
         if name != pod.node_name
     ]
     suitable = [constraints for constraints in others if not constraints & _NODE_FILTERS]
@@ -152,4 +160,5 @@ def _explain(pod: Pod, cache: Cache) -> UnplacedPod:
         cause = UnplacedCause.TOPOLOGY
     else:
         cause = UnplacedCause.NO_ROOM
-    return UnplacedPod(pod, cause, str(schedule_pod(info, cache)))
+    error = FitError(len(failures_by_node), count_reasons(failures_by_node.values()))
+    return UnplacedPod(pod, cause, str(error))

@@ -50,6 +50,14 @@ OPTIONAL_KINDS = {
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }
+DRAIN_KINDS = frozenset(
+    {
+        *("Node", "Pod", "PodDisruptionBudget", "Namespace", "NodePool"),
+        *("PersistentVolumeClaim", "PersistentVolume", "CSINode"),
+        *("ReplicaSet", "StatefulSet", "Deployment", "Rollout", "Job"),
+    }
+)
+"""Those of the kinds above on which the prediction of a drain depends."""
 _CHECKED_KINDS = {
     "Service": "the pods behind Services",
     "CronJob": "whether the descheduler runs",

@@ -182,6 +182,36 @@ def assemble(
     )
 
 
+def assemble_without_prices(found: Inventory) -> ClusterSnapshot:
+    """Build a snapshot for predicting drains, with the nodes and pools as they were read.
+
+    It has no instance types, and no devices, whose selectors would need the CEL library.
+    """
+    found.progress(f"indexing {len(found):,} objects")
+    moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
+    completeness.report_inconsistencies(found)
+    store = _build_store(found, "", None, has_devices=False)
+    for obj in (*found.sorted(kinds.NODE_POOLS), *found.sorted(kinds.NODE_CLAIMS)):
+        adoption.overwrite(store, obj)
+    store.identity = msgspec.structs.replace(
+        store.identity, is_surge_forbidden=found.chart_forbids_surge
+    )
+    namespace_warning = completeness.single_namespace_warning(found)
+    missing = completeness.find_missing_kinds(found)
+    return ClusterSnapshot(
+        store=store,
+        moment=moment,
+        source=found.source,
+        controller=_detect_autoscaler(found),
+        prices="",
+        left_out=tuple(found.skipped),
+        unread=tuple(gap for gap in missing if gap.kind in completeness.DRAIN_KINDS),
+        notes=tuple(filter(None, (namespace_warning, *found.notes))),
+        installation=found.installation,
+        is_one_namespace=bool(namespace_warning),
+    )
+
+
 def _add_events(found: Inventory, store: Store) -> None:
     for event in found.events:
         store.put(kinds.EVENTS, event)
@@ -407,7 +437,9 @@ def _with_commitments(inventory: Inventory, text: str) -> ConfigMap:
     return msgspec.structs.replace(config, data=config.data | {commitments.SETTING: text})
 
 
-def _build_store(inventory: Inventory, cluster_name: str, override: str | None) -> Store:
+def _build_store(
+    inventory: Inventory, cluster_name: str, override: str | None, *, has_devices: bool = True
+) -> Store:
     objects, (namespace, name) = inventory.objects, inventory.settings_key
     parsed = settings.DEFAULTS
     config = objects["ConfigMap"].get(inventory.settings_key)
@@ -433,7 +465,7 @@ def _build_store(inventory: Inventory, cluster_name: str, override: str | None) 
         parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name, api=api)
     )
     stored = kinds.for_api(api) | kinds.REPORT_KINDS
-    if objects["Provisioner"] and api is KarpenterApi.V1ALPHA5:
+    if not has_devices or (objects["Provisioner"] and api is KarpenterApi.V1ALPHA5):
         # A controller on v1alpha5 does not watch devices, so its plan must not count them.
         stored = {kind: r for kind, r in stored.items() if r not in kinds.DEVICE_RESOURCES}
     present = [resource for kind, resource in stored.items() if kind in objects]

@@ -159,7 +159,8 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
     def warnings(self, *, with_skipped: bool = True) -> list[str]:
         """Return the lines to print with any result, worst first."""
-        lines = [] if self.is_safe else ["the input is incomplete, so savings are unverified"]
+        results = "savings are" if self.prices else "the result is"
+        lines = [] if self.is_safe else [f"the input is incomplete, so {results} unverified"]
         worst_first = sorted(self.left_out if with_skipped else (), key=lambda gap: gap.is_safe)
         lines += map(str, worst_first[:MAX_SKIPPED_SHOWN])
         if omitted := worst_first[MAX_SKIPPED_SHOWN:]:

@@ -26,6 +26,7 @@ from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
 __all__ = ["main"]
 
 COMMANDS = {
+    "impact": "Show what draining each node would do to each workload.",
     "plan": "Show which nodes can be removed, the savings and the blockers.",
     "run": "Run the controller, beside Karpenter or in its place.",
     "adopt": "Take over the disruption of NodePools from Karpenter.",
@@ -56,7 +57,7 @@ COMMANDS = {
 }
 """Summaries for the overview and completion. A command is ``unmoor.app.cli.<name>.<name>``."""
 _EVERYDAY_COMMANDS = {
-    "Evaluate a cluster": ("plan", "explain", "check", "dump", "sim", "demo"),
+    "Evaluate a cluster": ("plan", "explain", "check", "impact", "dump", "sim", "demo"),
     "Run unmoor and adopt NodePools": ("run", "adopt", "history", "report", "release"),
     "Control disruption": ("status", "pause", "resume", "rollout", "replace", "drain"),
 }

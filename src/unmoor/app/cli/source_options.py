@@ -166,11 +166,21 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def input_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of ``source_options`` except ``--mode``, which only affects decisions."""
+    return _add_source(function, (*_DUMP_OPTIONS, *_LIVE_OPTIONS, _commitments_option))
 
+
+def object_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of ``input_options`` except those for prices."""
+    return _add_source(function, (*_DUMP_OPTIONS, cluster_options, settings_options))
+
+
+def _add_source(
+    function: Callable[..., Any], options: Sequence[Callable[[Any], Any]]
+) -> Callable[..., Any]:
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
         kwargs["mode"] = kwargs.get("mode") or ""
-        source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
+        source = SourceOptions(**{n: kwargs.pop(n) for n in SourceOptions._fields if n in kwargs})
         if source.sample and (source.paths or source.kubeconfig or source.context):
             raise click.UsageError(
                 "--sample cannot be combined with --from, --kubeconfig or --context"
@@ -179,7 +189,7 @@ def input_options(function: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
-    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS, _commitments_option)):
+    for option in reversed(options):
         option(command)
     return command
 

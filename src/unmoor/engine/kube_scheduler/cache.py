@@ -8,6 +8,7 @@ labels, so one more pod is cheap in a large cluster. The cache can be dropped at
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import cached_property, partial
 from itertools import compress
+from typing import Self
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.node_sets import NodeSet, NodeSets
@@ -129,7 +130,7 @@ class Cache:
     @classmethod
     def from_nodes(
         cls, view: View, state_nodes: Iterable[StateNode], usage: SchedulerPodCache
-    ) -> Cache:
+    ) -> Self:
         """Build a cache of these nodes, in this order, instead of the view's."""
         cache = cls(view)
         cache.nodes = {node.name: usage.get_node_info(node, view) for node in state_nodes}

@@ -83,7 +83,7 @@ def schedule_pod(info: PodInfo, cache: Cache) -> str | FitError:
         return FitError(
             len(cache.nodes), problem=", ".join(_format_pod_failure(f) for f in failures)
         )
-    return FitError(len(cache.nodes), _count_reasons(filter_all_nodes(info, cache)))
+    return FitError(len(cache.nodes), count_reasons(filter_all_nodes(info, cache)))
 
 
 def select_node(info: PodInfo, cache: Cache) -> str | None:
@@ -109,7 +109,7 @@ def score_nodes(
     }
 
 
-def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
+def count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
     counts: dict[str, int] = {}
     for node_failures, nodes in Counter(failures).items():
         for message in scheduler_messages(node_failures):

@@ -1,0 +1,156 @@
+"""Says what the fates of a workload's pods on one node mean for it, and what would help."""
+
+from collections.abc import Iterator, Sequence
+
+from unmoor.analysis.impact.controllers import DrainSetting
+from unmoor.analysis.impact.node_drain import PodFate
+from unmoor.analysis.impact.placement import Room
+from unmoor.analysis.impact.schema import Harm, Problem
+from unmoor.analysis.room import UnplacedCause, UnplacedPod
+from unmoor.engine.pods import local_volumes
+from unmoor.engine.pods.replacement import get_owner
+from unmoor.model import kinds
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Job
+from unmoor.model.formatting import pluralize
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain
+from unmoor.policy.jobs import job_failure
+from unmoor.policy.pod_moves import surge_refusals
+from unmoor.policy.pod_moves.floor import compute_floor
+from unmoor.policy.workloads import workload_health
+from unmoor.policy.workloads.workload_health import Workload
+
+_ROOM_REMEDIES = {
+    UnplacedCause.PINNED: "let it run on other nodes too, or add a replica on another node",
+    UnplacedCause.TOPOLOGY: "add a node that its affinity or spread allows, or relax that",
+    UnplacedCause.NO_ROOM: "add a node before the drain",
+}
+_ROOM_CAUSES = {
+    UnplacedCause.PINNED: "it can run only on its own node",
+    UnplacedCause.TOPOLOGY: "its affinity or spread leaves no node",
+    UnplacedCause.NO_ROOM: "no other node has room for it",
+}
+
+type _Finding = tuple[Harm, str, str]
+"""A harm with its cause and its remedy."""
+
+
+def list_problems(setting: DrainSetting, fates: Sequence[PodFate]) -> list[Problem]:
+    """Return at most one problem for each harm. The pods must have the same top-level owner."""
+    evicted = [fate for fate in fates if fate.hold is None]
+    found = [*_check_holds(setting, fates)]
+    if evicted:
+        found += _check_availability(setting, evicted)
+        found += _check_work(setting.view, [fate.pod for fate in evicted])
+    for fate in evicted:
+        found += _check_pod(setting, fate)
+    first = {harm: (cause, remedy) for harm, cause, remedy in reversed(found)}
+    nodes = (setting.node.name,)
+    return [Problem(harm=h, nodes=nodes, cause=c, remedy=r) for h, (c, r) in first.items()]
+
+
+def _check_holds(setting: DrainSetting, fates: Sequence[PodFate]) -> Iterator[_Finding]:
+    if (fate := next((fate for fate in fates if fate.hold), None)) is None or fate.hold is None:
+        return
+    view, pod = setting.view, fate.pod
+    pdbs = drain.get_pdbs(view, pod)
+    is_closed = len(pdbs) == 1 and pdbs[0].needs_all_pods and not pdbs[0].sync_error
+    lacking = (_get_unplaced(setting, other) for other in fates if not other.has_surged)
+    unplaced = next(filter(None, lacking), None)
+    if fate.is_held_by_pdb and is_closed and not fate.pod.is_released:
+        yield Harm.BLOCKED, _describe_closed_pdb(pdbs[0]), fate.hold.remedy
+    elif unplaced and len(pdbs) <= 1:
+        holder = f"PDB {pdbs[0].name}" if fate.is_held_by_pdb else "unmoor"
+        cause = f"{holder} waits for a new pod, but {_describe_lack(unplaced)}"
+        yield Harm.BLOCKED, cause, _ROOM_REMEDIES[unplaced.cause]
+    else:
+        yield Harm.BLOCKED, fate.hold.cause, fate.hold.remedy or "make its other pods ready"
+
+
+def _describe_closed_pdb(pdb: PodDisruptionBudget) -> str:
+    return f"PDB {pdb.name} allows no eviction"
+
+
+def _get_unplaced(setting: DrainSetting, fate: PodFate) -> UnplacedPod | None:
+    placement = setting.placements[fate.pod.uid]
+    return placement.unplaced if placement.after is Room.NONE or fate.hold else None
+
+
+def _describe_lack(unplaced: UnplacedPod) -> str:
+    cause = _ROOM_CAUSES[unplaced.cause]
+    if unplaced.cause is not UnplacedCause.NO_ROOM:
+        return cause
+    return f"{cause} ({unplaced.reason.partition(': ')[2].removesuffix('.') or unplaced.reason})"
+
+
+def _check_availability(setting: DrainSetting, evicted: Sequence[PodFate]) -> Iterator[_Finding]:
+    view = setting.view
+    losses = [fate for fate in evicted if workload_health.is_serving(view, fate.pod)]
+    if (worst := min(losses, key=lambda fate: fate.ready_after, default=None)) is None:
+        return
+    workload = workload_health.get_workload(view, worst.pod)
+    if workload is None or worst.pod.runs_to_completion or worst.has_surged:
+        return
+    if worst.ready_after < max(workload.majority, 1):
+        yield Harm.DOWN, *_explain_loss(setting, workload, worst, len(losses))
+    elif worst.ready_after < compute_floor(workload, drain.get_pdbs(view, worst.pod)):
+        yield Harm.DEGRADED, *_explain_loss(setting, workload, worst, len(losses))
+
+
+def _explain_loss(
+    setting: DrainSetting, workload: Workload, fate: PodFate, lost: int
+) -> tuple[str, str]:
+    view, pod = setting.view, fate.pod
+    ready = workload.count_serving(view)
+    if workload.desired == 1:
+        cause = "it has one replica"
+    elif ready == 1:
+        cause = "it has only one ready pod"
+    elif lost == 1:
+        cause = "its pod stops before the new one is ready"
+    else:
+        cause = f"{'all' if lost == ready else f'{lost} of'} its {ready} pods are on one node"
+    if not fate.was_asked:
+        return cause, ""
+    if workload_health.is_opted_out(view, pod):
+        return f"{cause}, and has opted out of protection", "remove that annotation"
+    if unplaced := setting.placements[pod.uid].unplaced:
+        return f"{cause}, and {_describe_lack(unplaced)}", _ROOM_REMEDIES[unplaced.cause]
+    claim = workload_health.find_claim_of_all_replicas(view, pod, workload)
+    if claim and workload.desired > 1:
+        cause = f"its pods share the ReadWriteOnce claim {claim}"
+        return cause, "give each pod its own claim, or use a ReadWriteMany volume"
+    if workload.kind != kinds.DEPLOYMENTS.kind:
+        remedy = "add a replica, or drain its node when it may be down"
+        return f"{cause}, and cannot surge", remedy
+    obstacle = surge_refusals.find_refusal(view, pod) or fate.move.cause or "it is annotated so"
+    return f"{cause}, and cannot surge: {obstacle}", "add a replica, or let it surge"
+
+
+def _check_work(view: View, pods: Sequence[Pod]) -> Iterator[_Finding]:
+    pod, wait = pods[0], "drain its node after it has finished"
+    if pod.is_bare:
+        remedy = wait if pod.runs_to_completion else "run it in a Deployment, or delete it"
+        yield Harm.LOST, "no controller creates it again", remedy
+    elif isinstance(job := get_owner(view, pod), Job):
+        failure = job_failure.describe_job_failure(view, pod, len(pods))
+        if cause := failure or job_failure.describe_last_workers(view, job):
+            yield Harm.LOST, cause, f"{wait}, or let its podFailurePolicy ignore DisruptionTarget"
+        else:
+            yield Harm.RESTARTED, f"the work of {pluralize(len(pods), 'pod')} starts again", wait
+    elif pod.runs_to_completion:
+        yield Harm.LOST, "it runs to completion, so an eviction loses its work", wait
+
+
+def _check_pod(setting: DrainSetting, fate: PodFate) -> Iterator[_Finding]:
+    view, pod = setting.view, fate.pod
+    for local in local_volumes.list_for_pod(view, pod):
+        if not local.list_other_nodes(view, setting.node):
+            cause = f"claim {local.claim.name} is a local volume, which is lost with its node"
+            yield Harm.LOCAL_DATA, cause, "keep the node, or copy the data before you delete it"
+    if not fate.has_surged and (unplaced := _get_unplaced(setting, fate)):
+        yield Harm.PENDING, _describe_lack(unplaced), _ROOM_REMEDIES[unplaced.cause]
+    if pod.has_empty_dir:
+        yield Harm.EMPTY_DIR, "its emptyDir data is lost", "use a PersistentVolumeClaim to keep it"

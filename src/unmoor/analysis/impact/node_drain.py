@@ -1,0 +1,214 @@
+"""Plays ``kubectl drain`` for the pods of one node, with or without the eviction webhook.
+
+kubectl asks for every pod at once, and repeats each refused eviction. The webhook asks the table,
+and the Eviction API then checks the PDBs. Pods that share no workload, PDB or gang cannot hold each
+other, so each group of pods is drained by itself, from the same state of the cluster.
+"""
+
+from collections.abc import Hashable, Iterator, Sequence
+from math import ceil, inf
+from typing import NamedTuple
+
+from unmoor.analysis.impact import timing
+from unmoor.analysis.impact.controllers import Controllers, DrainSetting
+from unmoor.engine.pods.replacement import get_owner
+from unmoor.model import kinds, names
+from unmoor.model.core.pod import Pod
+from unmoor.model.message import Message
+from unmoor.model.moment import HOUR, MINUTE
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drain import drain, drainers
+from unmoor.policy.drain.waits import Wait
+from unmoor.policy.pod_moves import client_waits, decision, patience, surge_start
+from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
+from unmoor.policy.verdict import Reason
+from unmoor.policy.webhook import answer, external_drain
+from unmoor.policy.workloads import deployments, pod_groups, workload_health
+from unmoor.policy.workloads.workload_health import Workload
+
+IDLE_STEP_S = 1 * MINUTE
+MAX_IDLE_S = 6 * HOUR
+"""A drain in which nothing happens for this long counts as blocked."""
+_EVICT = PodMove(MoveAction.EVICT)
+
+
+class PodFate(NamedTuple):
+    """What became of a pod, and the table's last decision on it.
+
+    ``ready_after`` counts the ready pods of its workload just after its eviction. With a ``hold``,
+    it was never evicted. ``was_asked`` means that the table decided on it.
+    """
+
+    pod: Pod
+    move: PodMove = _EVICT
+    evicted_s: float = 0.0
+    ready_after: int = 0
+    has_surged: bool = False
+    was_asked: bool = False
+    hold: Message | None = None
+    is_held_by_pdb: bool = False
+
+    @property
+    def gone_s(self) -> float:
+        return inf if self.hold else self.evicted_s + timing.estimate_stop_s(self.pod)
+
+
+def group_pods(view: View, pods: Sequence[Pod]) -> list[list[Pod]]:
+    """Group the pods whose evictions can depend on each other."""
+    groups: list[tuple[set[Hashable], list[Pod]]] = []
+    for pod in pods:
+        links, members = set(_list_links(view, pod)), [pod]
+        for group in [group for group in groups if not links.isdisjoint(group[0])]:
+            groups.remove(group)
+            links, members = links | group[0], group[1] + members
+        groups.append((links, members))
+    return [members for _, members in groups]
+
+
+def _list_links(view: View, pod: Pod) -> Iterator[Hashable]:
+    for dependent in filter(None, (pod, get_owner(view, pod))):
+        yield from (owner.uid for owner in dependent.metadata.owner_references)
+    yield from (pdb.uid for pdb in drain.get_pdbs(view, pod))
+    if gang := pod_groups.get_gang(view, pod):
+        yield gang
+
+
+def count_ready(view: View, pod: Pod) -> int:
+    """Count the ready pods of the pod's workload or Job."""
+    if workload := workload_health.get_workload(view, pod):
+        return workload.count_serving(view)
+    owner = pod.metadata.controller
+    return workload_health.count_ready(view, owner.uid) if owner else int(pod.is_ready)
+
+
+def drain_group(setting: DrainSetting, pods: Sequence[Pod], *, has_webhook: bool) -> list[PodFate]:
+    """Return the fate of each pod. The projection is as before afterwards."""
+    with setting.view.temporarily():
+        return _GroupDrain(setting, pods, has_webhook=has_webhook).run()
+
+
+class _GroupDrain:
+    def __init__(self, setting: DrainSetting, pods: Sequence[Pod], *, has_webhook: bool) -> None:
+        self._setting, self._view = setting, setting.view
+        self._cluster = Controllers(setting, pods)
+        self._remaining = {pod.uid: pod for pod in pods}
+        self._workloads = {pod.uid: workload_health.get_workload(self._view, pod) for pod in pods}
+        self._has_webhook = has_webhook and _is_covered(setting, pods[0])
+        self._waits: dict[str, Wait] = {}
+        self._ctx: MoveContext | None = None
+        self._fates: list[PodFate] = []
+
+    def run(self) -> list[PodFate]:
+        cluster, changed_s = self._cluster, 0.0
+        for workload in filter(None, dict.fromkeys(self._workloads.values())):
+            unready = workload.list_unready(self._view)
+            cluster.expect_starts([pod for pod in unready if pod.uid not in self._remaining])
+        while True:
+            version = self._view.version
+            moves = {uid: self._attempt(uid) for uid in [*self._remaining]}
+            if not self._remaining:
+                return self._fates
+            if (event_s := cluster.next_event_s) is not None or self._view.version != version:
+                changed_s = cluster.now_s
+            if self._view.version != version and event_s is None:
+                delay_s = timing.RETRY_S
+            elif event_s is not None:
+                delay_s = min(event_s - cluster.now_s, IDLE_STEP_S)
+            elif cluster.now_s - changed_s < MAX_IDLE_S and (idle_s := self._get_idle_s(moves)):
+                delay_s = idle_s
+            else:
+                return self._fates + [self._hold(uid, moves[uid]) for uid in self._remaining]
+            cluster.advance(cluster.now_s + max(ceil(delay_s / timing.RETRY_S), 1) * timing.RETRY_S)
+            self._ctx = None
+
+    def _get_context(self) -> MoveContext:
+        if self._ctx is None:
+            node, moment = self._setting.node, self._cluster.moment
+            self._view.record_waits(node.name, self._waits, moment)
+            self._ctx = external_drain.build_context(self._view, node, moment)
+        return self._ctx
+
+    def _attempt(self, uid: str) -> PodMove:
+        """Try to evict a pod, and do what the webhook does after a refusal."""
+        view, cluster = self._view, self._cluster
+        pod, move = cluster.get_old(uid), _EVICT
+        if self._has_webhook and (self._workloads[uid] or pod.is_released):
+            with view.memos.unchanged():
+                move = self._ask_table(pod)
+        deployment = deployments.get_deployment(view, pod) if move is not _EVICT else None
+        if move.action is MoveAction.EVICT and not _is_held_by_pdb(view, pod):
+            self._evict(pod, move)
+        elif move.action is MoveAction.UNDO_SURGE and pod.is_released:
+            cluster.restore(pod)
+        elif move.action is not MoveAction.SURGE or deployment is None:
+            return move
+        elif surge_start.may_release(view, pod, deployment, 0, cluster.moment):
+            cluster.release(pod, deployment)
+        self._ctx = None
+        return move
+
+    def _ask_table(self, pod: Pod) -> PodMove:
+        ctx = self._get_context()
+        move = decision.decide(ctx, pod)
+        is_last = len(self._remaining) == 1 and move.action is MoveAction.EVICT
+        if not is_last or _is_held_by_pdb(self._view, pod):
+            self._waits = {**self._waits, **client_waits.record(ctx, pod, move)}
+            ctx.drain = ctx.drain._replace(waits=self._waits)
+        return move
+
+    def _evict(self, pod: Pod, move: PodMove) -> None:
+        original, workload = self._remaining.pop(pod.uid), self._workloads[pod.uid]
+        ready = self._count_ready(workload, pod) - workload_health.is_serving(self._view, pod)
+        has_surged = pod.is_released and move.reason is Reason.SURGING
+        self._fates.append(
+            PodFate(original, move, self._cluster.now_s, ready, has_surged, self._has_webhook)
+        )
+        if self._remaining:  # After the last eviction, no count can fall any further.
+            self._cluster.evict(pod)
+
+    def _count_ready(self, workload: Workload | None, pod: Pod) -> int:
+        """A released pod still serves, although its workload no longer owns it."""
+        view = self._view
+        if workload is None:
+            return count_ready(view, pod)
+        mine = (uid for uid in self._remaining if self._workloads[uid] == workload)
+        pods = (pod, *map(self._cluster.get_old, mine))
+        released = sum(p.is_released and workload_health.is_serving(view, p) for p in pods)
+        return workload.count_serving(view) + released
+
+    def _get_idle_s(self, moves: dict[str, PodMove]) -> float:
+        """Return when to ask again although nothing changes, or 0 if no wait can end any more."""
+        delays = []
+        for uid in self._remaining:
+            pod, move = self._cluster.get_old(uid), moves[uid]
+            is_pdb_final = not pod.is_released and _is_held_by_pdb(self._view, pod)
+            if move.action is MoveAction.EVICT or is_pdb_final:
+                continue
+            ctx = self._get_context()
+            if (end := patience.get_end(ctx, pod)) and not patience.has_ended(ctx, pod):
+                left_s = (end - ctx.moment.wall).total_seconds()
+                delays.append(min(left_s, IDLE_STEP_S) if left_s > 0 else IDLE_STEP_S)
+        return min(delays, default=0.0)
+
+    def _hold(self, uid: str, move: PodMove) -> PodFate:
+        view, pod = self._view, self._cluster.get_old(uid)
+        is_pdb = move.action is MoveAction.EVICT or move.reason is Reason.PDB_BLOCKED
+        if is_pdb := is_pdb and _is_held_by_pdb(view, pod):
+            hold = drain.explain_pdb_block(view, pod, drain.get_pdbs(view, pod))
+        else:
+            ctx = self._get_context()
+            hold = Message(answer.describe_hold(ctx, pod, move), move.remedy)
+        return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_pdb)
+
+
+def _is_covered(setting: DrainSetting, pod: Pod) -> bool:
+    """Return whether the API server asks the webhook, and the webhook asks the table."""
+    if setting.is_manual:
+        return True
+    namespace = setting.view.get(kinds.NAMESPACES, pod.namespace)
+    is_left_out = namespace and namespace.metadata.labels.get(names.WEBHOOK) == names.FALSE
+    return not is_left_out and drainers.find_drainer(setting.view, setting.node) is not None
+
+
+def _is_held_by_pdb(view: View, pod: Pod) -> bool:
+    return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))

@@ -1,0 +1,228 @@
+"""Predicts the drains of the nodes in turn, and sums them up by workload."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from math import ceil
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.impact import findings, node_drain, timing
+from unmoor.analysis.impact.controllers import DrainSetting, add_stand_in_nodes
+from unmoor.analysis.impact.node_drain import PodFate
+from unmoor.analysis.impact.placement import Placer
+from unmoor.analysis.impact.projection import DrainProjection
+from unmoor.analysis.impact.schema import (
+    Harm,
+    Impact,
+    NodeDrainTime,
+    NodeImpact,
+    Outcome,
+    Problem,
+    Scope,
+    Totals,
+    WorkloadImpact,
+)
+from unmoor.model import names
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.pod_moves.successor import Successors
+from unmoor.policy.workloads import workload_health
+
+
+class WorkloadName(NamedTuple):
+    """It sorts by namespace and name."""
+
+    namespace: str
+    name: str
+    kind: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+
+class DrainOutcome(NamedTuple):
+    """The drain of one node in one of the two cases."""
+
+    fates: dict[WorkloadName, list[PodFate]]
+    problems: dict[WorkloadName, list[Problem]]
+
+
+class NodePrediction(NamedTuple):
+    """``ready`` has the ready pods of each of the node's workloads before the drain."""
+
+    node: str
+    ready: dict[WorkloadName, int]
+    without_unmoor: DrainOutcome
+    with_unmoor: DrainOutcome
+
+
+def predict(
+    view: View, moment: Moment, scope: Scope, progress: Callable[[str], None] = lambda _: None
+) -> Impact:
+    """Predict the drains of nodes that the view has."""
+    nodes: list[NodePrediction] = []
+    for prediction in predict_nodes(view, moment, scope):
+        nodes.append(prediction)
+        progress(f"predicted the drains of {len(nodes):,} of {len(scope.nodes):,} nodes")
+    return summarize(view, nodes, scope)
+
+
+def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePrediction]:
+    source = view.freeze()
+    projection, successors = DrainProjection(source), Successors(source, moment)
+    placer = Placer(source, scope.nodes, nodes_return=scope.nodes_return)
+    timeouts = pods.get_stuck_timeouts(source)
+    for node in filter(None, map(source.node, scope.nodes)):
+        evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
+        placements = placer.place(node, evicted)
+        setting = DrainSetting(
+            view=projection,
+            source=source,
+            moment=moment,
+            successors=successors,
+            node=_cordon(node, scope),
+            placements=placements,
+            launch_s=timing.estimate_launch_s(source, node),
+            is_manual=scope.is_manual,
+        )
+        with projection.temporarily():
+            projection.write(setting.node)
+            add_stand_in_nodes(setting)
+            prediction = _predict_node(setting, evicted)
+        yield prediction
+        for pod in evicted:
+            if target := placements[pod.uid].node:
+                projection.write(replace(pod, spec=replace(pod.spec, node_name=target)))
+
+
+def _cordon(node: Node, scope: Scope) -> Node:
+    """The waits of an earlier drain are left out, and so is an opt-out that does not apply."""
+    ignored = {names.WAITING_FOR, names.WEBHOOK} if scope.is_manual else {names.WAITING_FOR}
+    kept = {key: value for key, value in node.metadata.annotations.items() if key not in ignored}
+    return replace(with_meta(node, annotations=kept), spec=replace(node.spec, unschedulable=True))
+
+
+def _predict_node(setting: DrainSetting, evicted: Sequence[Pod]) -> NodePrediction:
+    view = setting.view
+    owners = {pod.uid: _name_workload(view, pod) for pod in evicted}
+    groups = node_drain.group_pods(view, evicted)
+
+    def drain(*, has_webhook: bool) -> DrainOutcome:
+        fates = defaultdict[WorkloadName, list[PodFate]](list)
+        for group in groups:
+            for fate in node_drain.drain_group(setting, group, has_webhook=has_webhook):
+                fates[owners[fate.pod.uid]].append(fate)
+        problems = {name: findings.list_problems(setting, own) for name, own in fates.items()}
+        return DrainOutcome(fates, problems)
+
+    ready = {owners[pod.uid]: node_drain.count_ready(view, pod) for pod in evicted}
+    return NodePrediction(
+        setting.node.name, ready, drain(has_webhook=False), drain(has_webhook=True)
+    )
+
+
+def _name_workload(view: View, pod: Pod) -> WorkloadName:
+    if workload := workload_health.get_workload(view, pod):
+        return WorkloadName(workload.namespace, workload.name, workload.kind)
+    owner = pod.metadata.declared_controller
+    if owner is None:
+        return WorkloadName(pod.namespace, pod.name, "Pod")
+    return WorkloadName(pod.namespace, owner.name, owner.qualified_kind)
+
+
+def summarize(view: View, predictions: Sequence[NodePrediction], scope: Scope) -> Impact:
+    """The times of the nodes include the workloads of all namespaces."""
+    by_workload = defaultdict[WorkloadName, list[NodePrediction]](list)
+    for prediction in predictions:
+        for name in prediction.ready:
+            if not scope.namespaces or name.namespace in scope.namespaces:
+                by_workload[name].append(prediction)
+    workloads = sorted(
+        (_summarize_workload(name, own) for name, own in sorted(by_workload.items())), key=_rank
+    )
+    nodes = [_summarize_node(view, prediction) for prediction in predictions]
+    return Impact(
+        without_unmoor=_total(
+            [w.without_unmoor for w in workloads], {n.name: n.without_unmoor for n in nodes}, scope
+        ),
+        with_unmoor=_total(
+            [w.with_unmoor for w in workloads], {n.name: n.with_unmoor for n in nodes}, scope
+        ),
+        limit_seconds=scope.limit_s,
+        workloads=tuple(workloads),
+        nodes=tuple(nodes),
+    )
+
+
+def _summarize_workload(name: WorkloadName, nodes: Sequence[NodePrediction]) -> WorkloadImpact:
+    ready = nodes[0].ready[name]
+    return WorkloadImpact(
+        kind=name.kind,
+        namespace=name.namespace,
+        name=name.name,
+        ready=ready,
+        without_unmoor=_merge(name, ready, (node.without_unmoor for node in nodes)),
+        with_unmoor=_merge(name, ready, (node.with_unmoor for node in nodes)),
+    )
+
+
+def _merge(name: WorkloadName, ready: int, drains: Iterable[DrainOutcome]) -> Outcome:
+    def count_fewest(drain: DrainOutcome) -> int:
+        return min([ready, *(fate.ready_after for fate in drain.fates[name] if not fate.hold)])
+
+    worst_first = sorted(drains, key=count_fewest)
+    by_harm = defaultdict[Harm, list[Problem]](list)
+    for problem in (problem for drain in worst_first for problem in drain.problems[name]):
+        by_harm[problem.harm].append(problem)
+    problems = (
+        replace(found[0], nodes=tuple(node for problem in found for node in problem.nodes))
+        for found in by_harm.values()
+    )
+    return Outcome(
+        fewest_ready=count_fewest(worst_first[0]),
+        problems=tuple(sorted(problems, key=lambda problem: problem.harm.rank)),
+    )
+
+
+def _rank(workload: WorkloadImpact) -> tuple[int, int, int]:
+    """Of equal harms, the one that unmoor leaves comes first, and then the larger workload."""
+    outcomes = (workload.without_unmoor, workload.with_unmoor)
+    ranks = [o.problems[0].harm.rank if o.problems else len(Harm) for o in outcomes]
+    return min(ranks), ranks[1], -workload.ready
+
+
+def _summarize_node(view: View, prediction: NodePrediction) -> NodeImpact:
+    evicted = [fate.pod for own in prediction.with_unmoor.fates.values() for fate in own]
+    unreadable = [f"Pod {'/'.join(key)}" for key, _ in view.unreadable_pods_on(prediction.node)]
+
+    def measure(drain: DrainOutcome) -> NodeDrainTime:
+        held = [str(name) for name, own in sorted(drain.fates.items()) if any(f.hold for f in own)]
+        if held:
+            return NodeDrainTime(seconds=None, blocked_by=tuple(held))
+        gone_s = (fate.gone_s for own in drain.fates.values() for fate in own)
+        return NodeDrainTime(seconds=ceil(max(gone_s, default=0)))
+
+    return NodeImpact(
+        name=prediction.node,
+        pods=len(evicted) + len(unreadable),
+        longest_grace_seconds=max((pod.grace_s for pod in evicted), default=0),
+        without_unmoor=measure(prediction.without_unmoor),
+        with_unmoor=measure(prediction.with_unmoor),
+    )
+
+
+def _total(outcomes: Sequence[Outcome], times: dict[str, NodeDrainTime], scope: Scope) -> Totals:
+    finished = {name: time.seconds for name, time in times.items() if time.seconds is not None}
+    limit_s = scope.limit_s
+    return Totals(
+        down=sum(outcome.has(Harm.DOWN) for outcome in outcomes),
+        blocking=sum(outcome.has(Harm.BLOCKED) for outcome in outcomes),
+        seconds=sum(finished.values()),
+        blocked_nodes=tuple(name for name in times if name not in finished),
+        nodes_over_limit=tuple(n for n, s in finished.items() if limit_s and s > limit_s),
+    )

@@ -1,0 +1,38 @@
+"""Estimates how long pods need to stop and to start, and how long a new node needs."""
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
+from unmoor.model.state.snapshot import View
+from unmoor.policy.workloads import workload_health
+
+RETRY_S = 5.0
+"""kubectl repeats a refused eviction after this long."""
+STOP_S = 2.0
+PRE_STOP_S = 10.0
+"""Nothing in a cluster shows how long a pod needs to stop, so these two are assumptions."""
+DEFAULT_START_S = 10.0
+DEFAULT_LAUNCH_S = 60.0
+MAX_LAUNCH_S = 900.0
+"""Karpenter gives up on a node after this long, so a later time is not that of the launch."""
+
+
+def estimate_stop_s(pod: Pod) -> float:
+    has_hook = any(container.has_pre_stop for container in pod.spec.containers)
+    return min(STOP_S + PRE_STOP_S if has_hook else STOP_S, pod.grace_s)
+
+
+def estimate_start_s(view: View, pod: Pod) -> float:
+    """Return how long the pod's siblings needed, or what its probes require."""
+    return workload_health.get_start_time(view, pod).usual_s or DEFAULT_START_S
+
+
+def estimate_launch_s(view: View, node: Node) -> float:
+    """Return how long a pod waits for a new node, judging by the launch of this one."""
+    claim = view.node_claim_for_node(node)
+    initialized_at = claim.since(CLAIM_INITIALIZED) if claim else None
+    launch_s = (
+        (initialized_at - claim.created_at).total_seconds() if claim and initialized_at else 0
+    )
+    launch_s = launch_s if 0 < launch_s <= MAX_LAUNCH_S else DEFAULT_LAUNCH_S
+    return view.settings.batch_idle_duration_s + launch_s
