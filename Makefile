@@ -145,6 +145,7 @@ quiz: $(STAMP) ## Check the reports on five prepared clusters against known answ
 promise: $(STAMP) ## Compare drains with each workload's rolling update, on the simulator (SEED=1, CASE=N)
 	@$(PY) -m tests.promise --seed $(SEED) $(if $(CASE),--case $(CASE))
 	@$(if $(CASE),true,$(PY) -m tests.promise.webhook --seed $(SEED))
+	@$(if $(CASE),true,$(PY) -m tests.promise.impact --seed $(SEED))
 
 .PHONY: promise-deadline
 promise-deadline: $(STAMP) ## Measure how 60 simulated rollouts with blockers meet their deadlines (SEED=1 is the first)
@@ -230,7 +231,8 @@ promise-real: $(STAMP) controlplane chart-tools ## Run cases of `make promise` b
 	@hack/setup/system-packages.sh iproute2 >/dev/null
 	@seeds=$$($(PY) hack/ci/fresh_seeds.py --count 1 "$(COMMIT)") && \
 		hack/controlplane/loopback-only.sh $(PY) -m tests.promise --real --seed $${seeds%-*} $(if $(CASE),--case $(CASE)) && \
-		$(if $(CASE),true,hack/controlplane/loopback-only.sh $(PY) -m tests.promise.webhook --real --seed $${seeds%-*})
+		$(if $(CASE),true,hack/controlplane/loopback-only.sh $(PY) -m tests.promise.webhook --real --seed $${seeds%-*}) && \
+		$(if $(CASE),true,hack/controlplane/loopback-only.sh $(PY) -m tests.promise.impact --real --seed $${seeds%-*})
 
 # For users other than root, the next three targets build nothing and say why they are skipped.
 IS_ROOT := $(filter 0,$(shell id -u))

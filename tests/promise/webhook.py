@@ -55,8 +55,7 @@ def run_real(cases):
     options = {"type_names": manifests.TYPES, "feature_gates": real.FEATURE_GATES}
     # On a busy machine, Karpenter would lose its Lease and exit.
     with karpenter_cluster(directory, args=(NO_LEADER_ELECTION,), **options) as karpenter:
-        kubectl = (binaries_or_skip() / "kubectl", f"--kubeconfig={karpenter.plane.kubeconfig}")
-        kubectl += (f"--cache-dir={directory / 'kubectl-cache'}",)
+        kubectl = get_kubectl(karpenter.plane)
 
         async def perform(actors, cluster, number, case, _report):
             runs = [RealDrainerRun(cluster, case, a, f"case-{number}-{a}", kubectl) for a in actors]
@@ -76,6 +75,11 @@ def run_real(cases):
     if not errors and not any(judge_drainer(cases[n], runs).faults for n, runs in outcomes.items()):
         shutil.rmtree(directory)
     return outcomes.items()
+
+
+def get_kubectl(plane):
+    flags = (f"--kubeconfig={plane.kubeconfig}", f"--cache-dir={plane.directory / 'kubectl-cache'}")
+    return (binaries_or_skip() / "kubectl", *flags)
 
 
 @contextmanager

@@ -16,7 +16,9 @@ from msgspec.structs import replace
 from unmoor.analysis.impact import timing
 from unmoor.analysis.impact.placement import Placement, Room
 from unmoor.analysis.impact.projection import DrainProjection
+from unmoor.analysis.impact.schema import Scope
 from unmoor.engine.pods.replacement import get_owner
+from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import OwnerReference, TimedCondition, with_meta
@@ -26,7 +28,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import surge
+from unmoor.policy.pod_moves import surge, surge_room
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.verdict import Method
 from unmoor.policy.workloads import workload_health
@@ -45,7 +47,7 @@ class DrainSetting(NamedTuple):
     node: Node
     placements: Mapping[str, Placement]
     launch_s: float
-    is_manual: bool
+    scope: Scope
 
 
 def add_stand_in_nodes(setting: DrainSetting) -> None:
@@ -124,30 +126,24 @@ class Controllers:
             pod, deletion_timestamp=gone_by, deletion_grace_period_seconds=pod.grace_s
         )
         self._change(pod, move.old)
-        self._after(timing.estimate_stop_s(pod), partial(self._remove, move))
+        self._after(
+            timing.estimate_stop_s(pod, self._setting.scope.stop_s), partial(self._remove, move)
+        )
         self._sync()
 
     def release(self, pod: Pod, deployment: Deployment) -> None:
         patch = surge_patches.release(self._view, pod, deployment, Method.EVICTION, self.moment)
-        changes = patch.body["metadata"]
-        released = self._moves[pod.uid].old = with_meta(
-            pod,
-            labels=_merge(pod.metadata.labels, changes["labels"]),
-            annotations=_merge(pod.metadata.annotations, changes["annotations"]),
-            owner_references=msgspec.convert(
-                changes["ownerReferences"], tuple[OwnerReference, ...]
-            ),
-        )
+        released = self._moves[pod.uid].old = _apply(pod, patch)
         self._change(pod, released)
         self._sync()
 
     def restore(self, pod: Pod) -> None:
-        """Undo a surge. The pod keeps its marks and its Deployment for the rest of the drain."""
+        """Undo a surge. The ReplicaSet adopts the pod, and deletes its successor."""
         move = self._moves[pod.uid]
-        parents = (replace(ref, controller=None) for ref in pod.metadata.owner_references)
-        owners = (*move.original.metadata.owner_references, *parents)
-        labels = {**pod.metadata.labels, **move.original.metadata.labels}
-        move.old = with_meta(pod, labels=labels, owner_references=owners)
+        is_kept_out = surge_room.is_kept_out(self._view, pod, self.moment)
+        restored = _apply(pod, surge_patches.restore(pod, self.moment, is_kept_out=is_kept_out))
+        owners = (*move.original.metadata.owner_references, *restored.metadata.owner_references)
+        move.old = with_meta(restored, owner_references=owners)
         self._change(pod, move.old)
         self._change(move.new, None)
         move.new, move.is_scheduled = None, False
@@ -299,6 +295,16 @@ def _is_healthy(pod: Pod | None) -> bool:
 def _has_claim(pod: Pod) -> bool:
     """A pod that did not surge is taken to need its volumes detached first."""
     return any(volume.persistent_volume_claim for volume in pod.spec.volumes)
+
+
+def _apply(pod: Pod, patch: Patch) -> Pod:
+    changes = patch.body["metadata"]
+    return with_meta(
+        pod,
+        labels=_merge(pod.metadata.labels, changes["labels"]),
+        annotations=_merge(pod.metadata.annotations, changes["annotations"]),
+        owner_references=msgspec.convert(changes["ownerReferences"], tuple[OwnerReference, ...]),
+    )
 
 
 def _merge(current: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, str]:

@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.impact.controllers import DrainSetting
-from unmoor.analysis.impact.node_drain import PodFate
+from unmoor.analysis.impact.node_drain import PodFate, is_covered
 from unmoor.analysis.impact.placement import Room
 from unmoor.analysis.impact.schema import Harm, Problem
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.replacement import get_owner
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
@@ -37,12 +37,14 @@ type _Finding = tuple[Harm, str, str]
 """A harm with its cause and its remedy."""
 
 
-def list_problems(setting: DrainSetting, fates: Sequence[PodFate]) -> list[Problem]:
+def list_problems(
+    setting: DrainSetting, fates: Sequence[PodFate], *, has_webhook: bool
+) -> list[Problem]:
     """Return at most one problem for each harm. The pods must have the same top-level owner."""
     evicted = [fate for fate in fates if fate.hold is None]
     found = [*_check_holds(setting, fates)]
     if evicted:
-        found += _check_availability(setting, evicted)
+        found += _check_availability(setting, evicted, has_webhook=has_webhook)
         found += _check_work(setting.view, [fate.pod for fate in evicted])
     for fate in evicted:
         found += _check_pod(setting, fate)
@@ -85,7 +87,9 @@ def _describe_lack(unplaced: UnplacedPod) -> str:
     return f"{cause} ({unplaced.reason.partition(': ')[2].removesuffix('.') or unplaced.reason})"
 
 
-def _check_availability(setting: DrainSetting, evicted: Sequence[PodFate]) -> Iterator[_Finding]:
+def _check_availability(
+    setting: DrainSetting, evicted: Sequence[PodFate], *, has_webhook: bool
+) -> Iterator[_Finding]:
     view = setting.view
     losses = [fate for fate in evicted if workload_health.is_serving(view, fate.pod)]
     if (worst := min(losses, key=lambda fate: fate.ready_after, default=None)) is None:
@@ -94,13 +98,16 @@ def _check_availability(setting: DrainSetting, evicted: Sequence[PodFate]) -> It
     if workload is None or worst.pod.runs_to_completion or worst.has_surged:
         return
     if worst.ready_after < max(workload.majority, 1):
-        yield Harm.DOWN, *_explain_loss(setting, workload, worst, len(losses))
+        harm = Harm.DOWN
     elif worst.ready_after < compute_floor(workload, drain.get_pdbs(view, worst.pod)):
-        yield Harm.DEGRADED, *_explain_loss(setting, workload, worst, len(losses))
+        harm = Harm.DEGRADED
+    else:
+        return
+    yield harm, *_explain_loss(setting, workload, worst, len(losses), has_webhook=has_webhook)
 
 
 def _explain_loss(
-    setting: DrainSetting, workload: Workload, fate: PodFate, lost: int
+    setting: DrainSetting, workload: Workload, fate: PodFate, lost: int, *, has_webhook: bool
 ) -> tuple[str, str]:
     view, pod = setting.view, fate.pod
     ready = workload.count_serving(view)
@@ -112,8 +119,13 @@ def _explain_loss(
         cause = "its pod stops before the new one is ready"
     else:
         cause = f"{'all' if lost == ready else f'{lost} of'} its {ready} pods are on one node"
-    if not fate.was_asked:
+    if not has_webhook:
         return cause, ""
+    if not is_covered(setting, pod):
+        return (
+            f"{cause}, and its node or namespace opts out of the webhook",
+            f"remove {names.WEBHOOK}=false from it",
+        )
     if workload_health.is_opted_out(view, pod):
         return f"{cause}, and has opted out of protection", "remove that annotation"
     if unplaced := setting.placements[pod.uid].unplaced:

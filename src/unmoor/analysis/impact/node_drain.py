@@ -36,21 +36,16 @@ class PodFate(NamedTuple):
     """What became of a pod, and the table's last decision on it.
 
     ``ready_after`` counts the ready pods of its workload just after its eviction. With a ``hold``,
-    it was never evicted. ``was_asked`` means that the table decided on it.
+    it was never evicted.
     """
 
     pod: Pod
     move: PodMove = _EVICT
-    evicted_s: float = 0.0
+    gone_s: float = inf
     ready_after: int = 0
     has_surged: bool = False
-    was_asked: bool = False
     hold: Message | None = None
     is_held_by_pdb: bool = False
-
-    @property
-    def gone_s(self) -> float:
-        return inf if self.hold else self.evicted_s + timing.estimate_stop_s(self.pod)
 
 
 def group_pods(view: View, pods: Sequence[Pod]) -> list[list[Pod]]:
@@ -93,7 +88,7 @@ class _GroupDrain:
         self._cluster = Controllers(setting, pods)
         self._remaining = {pod.uid: pod for pod in pods}
         self._workloads = {pod.uid: workload_health.get_workload(self._view, pod) for pod in pods}
-        self._has_webhook = has_webhook and _is_covered(setting, pods[0])
+        self._has_webhook = has_webhook and is_covered(setting, pods[0])
         self._waits: dict[str, Wait] = {}
         self._ctx: MoveContext | None = None
         self._fates: list[PodFate] = []
@@ -159,10 +154,9 @@ class _GroupDrain:
     def _evict(self, pod: Pod, move: PodMove) -> None:
         original, workload = self._remaining.pop(pod.uid), self._workloads[pod.uid]
         ready = self._count_ready(workload, pod) - workload_health.is_serving(self._view, pod)
+        gone_s = self._cluster.now_s + timing.estimate_stop_s(pod, self._setting.scope.stop_s)
         has_surged = pod.is_released and move.reason is Reason.SURGING
-        self._fates.append(
-            PodFate(original, move, self._cluster.now_s, ready, has_surged, self._has_webhook)
-        )
+        self._fates.append(PodFate(original, move, gone_s, ready, has_surged))
         if self._remaining:  # After the last eviction, no count can fall any further.
             self._cluster.evict(pod)
 
@@ -201,9 +195,9 @@ class _GroupDrain:
         return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_pdb)
 
 
-def _is_covered(setting: DrainSetting, pod: Pod) -> bool:
+def is_covered(setting: DrainSetting, pod: Pod) -> bool:
     """Return whether the API server asks the webhook, and the webhook asks the table."""
-    if setting.is_manual:
+    if setting.scope.is_manual:
         return True
     namespace = setting.view.get(kinds.NAMESPACES, pod.namespace)
     is_left_out = namespace and namespace.metadata.labels.get(names.WEBHOOK) == names.FALSE

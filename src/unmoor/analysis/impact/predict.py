@@ -88,7 +88,7 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
             node=_cordon(node, scope),
             placements=placements,
             launch_s=timing.estimate_launch_s(source, node),
-            is_manual=scope.is_manual,
+            scope=scope,
         )
         with projection.temporarily():
             projection.write(setting.node)
@@ -117,7 +117,10 @@ def _predict_node(setting: DrainSetting, evicted: Sequence[Pod]) -> NodePredicti
         for group in groups:
             for fate in node_drain.drain_group(setting, group, has_webhook=has_webhook):
                 fates[owners[fate.pod.uid]].append(fate)
-        problems = {name: findings.list_problems(setting, own) for name, own in fates.items()}
+        problems = {
+            name: findings.list_problems(setting, own, has_webhook=has_webhook)
+            for name, own in fates.items()
+        }
         return DrainOutcome(fates, problems)
 
     ready = {owners[pod.uid]: node_drain.count_ready(view, pod) for pod in evicted}
@@ -179,6 +182,8 @@ def _merge(name: WorkloadName, ready: int, drains: Iterable[DrainOutcome]) -> Ou
     by_harm = defaultdict[Harm, list[Problem]](list)
     for problem in (problem for drain in worst_first for problem in drain.problems[name]):
         by_harm[problem.harm].append(problem)
+    if Harm.DOWN in by_harm:
+        by_harm.pop(Harm.DEGRADED, None)
     problems = (
         replace(found[0], nodes=tuple(node for problem in found for node in problem.nodes))
         for found in by_harm.values()

@@ -119,6 +119,8 @@ class Scope(NamedTuple):
     nodes: tuple[str, ...]
     namespaces: frozenset[str] = frozenset()
     limit_s: float | None = None
+    stop_s: float | None = None
+    """How long pods need to stop, if the user knows that."""
     nodes_return: bool = True
     """Each node takes pods again before the next one is drained."""
     is_manual: bool = False

@@ -9,17 +9,19 @@ from unmoor.policy.workloads import workload_health
 RETRY_S = 5.0
 """kubectl repeats a refused eviction after this long."""
 STOP_S = 2.0
-PRE_STOP_S = 10.0
-"""Nothing in a cluster shows how long a pod needs to stop, so these two are assumptions."""
+PRE_STOP_S = 15.0
+"""Nothing in a cluster shows how long a pod needs to stop, with or without a preStop hook."""
 DEFAULT_START_S = 10.0
 DEFAULT_LAUNCH_S = 60.0
 MAX_LAUNCH_S = 900.0
 """Karpenter gives up on a node after this long, so a later time is not that of the launch."""
 
 
-def estimate_stop_s(pod: Pod) -> float:
+def estimate_stop_s(pod: Pod, given_s: float | None) -> float:
+    """``given_s`` is the time that the user has given for all pods."""
     has_hook = any(container.has_pre_stop for container in pod.spec.containers)
-    return min(STOP_S + PRE_STOP_S if has_hook else STOP_S, pod.grace_s)
+    assumed_s = PRE_STOP_S if has_hook else STOP_S
+    return min(assumed_s if given_s is None else given_s, pod.grace_s)
 
 
 def estimate_start_s(view: View, pod: Pod) -> float:

@@ -57,14 +57,14 @@ COMMANDS = {
 }
 """Summaries for the overview and completion. A command is ``unmoor.app.cli.<name>.<name>``."""
 _EVERYDAY_COMMANDS = {
-    "Evaluate a cluster": ("plan", "explain", "check", "impact", "dump", "sim", "demo"),
+    "Evaluate a cluster": ("plan", "explain", "check", "impact", "dump", "sim"),
     "Run unmoor and adopt NodePools": ("run", "adopt", "history", "report", "release"),
     "Control disruption": ("status", "pause", "resume", "rollout", "replace", "drain"),
 }
 _OTHER_COMMANDS = {
     "Installation": ("crds", "infra", "uninstall"),
     "Node shutdowns": ("agent", "rescue", "power"),
-    "Tools": ("apply", "completion", "swarm", "version"),
+    "Tools": ("apply", "completion", "demo", "swarm", "version"),
 }
 """The overview lists these without their summaries, so that it fits a terminal of 80 by 40."""
 _SIMULATOR_COMMANDS = frozenset({"demo", "sim", "swarm"})

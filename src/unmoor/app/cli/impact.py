@@ -30,6 +30,7 @@ class ImpactOptions(NamedTuple):
     selector: str | None
     pod_namespaces: tuple[str, ...]
     limit_s: float | None
+    stop_s: float | None
     fail_on: tuple[str, ...]
     shows_all: bool
     output: str
@@ -63,6 +64,16 @@ class ImpactOptions(NamedTuple):
     help="Name the nodes whose drain takes longer, such as the 15m that EKS allows.",
 )
 @click.option(
+    "--stop-time",
+    "stop_s",
+    type=DURATION,
+    metavar="DURATION",
+    help=(
+        "How long pods need to stop, within their grace periods. No cluster shows that, so the "
+        "default is 2s, or 15s with a preStop hook."
+    ),
+)
+@click.option(
     "--fail-on",
     type=click.Choice(FAILURES),
     multiple=True,
@@ -93,9 +104,8 @@ def impact(source: SourceOptions, **kwargs: object) -> None:
             snapshot = loader.assemble_without_prices(objects)
         view = snapshot.store
         _check_namespaces(view, options.pod_namespaces)
-        scope = Scope(
-            _select_nodes(view, options), frozenset(options.pod_namespaces), options.limit_s
-        )
+        nodes, namespaces = _select_nodes(view, options), frozenset(options.pod_namespaces)
+        scope = Scope(nodes, namespaces, options.limit_s, options.stop_s)
         result = predict(view, snapshot.moment, scope, progress)
     is_installed = is_protecting(snapshot.installation, snapshot.moment.wall)
     lines = impact_text.format_impact(
