@@ -137,7 +137,7 @@ class _GroupDrain:
             cluster.restore(pod)
         elif move.action is not MoveAction.SURGE or deployment is None:
             return move
-        elif surge_start.may_release(view, pod, deployment, 0, cluster.moment):
+        elif surge_start.may_release(view, pod, (), cluster.moment):
             cluster.release(pod, deployment)
         self._ctx = None
         return move
