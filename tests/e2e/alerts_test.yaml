@@ -406,7 +406,7 @@ tests:
     input_series:
       - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x30"}
       - {series: 'unmoor_webhook_held_seconds{job="unmoor", instance="a", node_name="n1"}', values: "0+60x30"}
-      - {series: 'unmoor_webhook_patience_ending{job="unmoor", instance="a", node_name="n2"}', values: "_ _ 1 1 stale"}
+      - {series: 'unmoor_patience_ending{job="unmoor", instance="a", node_name="n2"}', values: "_ _ 1 1 stale"}
       - {series: 'unmoor_evictions_below_floor_total{job="unmoor", instance="a"}', values: "0x3 1x26"}
     alert_rule_test:
       - {alertname: UnmoorPatienceEnding, eval_time: 1m}

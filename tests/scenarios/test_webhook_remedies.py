@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 WEB = kinds.DEPLOYMENTS.ref("web", "default")
 OPT_OUT = f"kubectl annotate --overwrite node a {names.WEBHOOK}=false"
 IDLE = 'unmoor_webhook_held_seconds{node_name="a"}'
-ENDING = 'unmoor_webhook_patience_ending{node_name="a"}'
+ENDING = 'unmoor_patience_ending{node_name="a"}'
 BELOW_FLOOR = "unmoor_evictions_below_floor_total"
 PARALLEL = {"podManagementPolicy": "Parallel"}
 
@@ -82,7 +82,8 @@ async def test_fixing_the_image_ends_the_drain_without_downtime(cluster, has_pdb
     assert remedy.startswith("fix")
     assert (OPT_OUT in remedy) is not has_pdb
     await cluster.run_for(560)
-    assert (await read_remedy(cluster, "ImagePullBackOff")).startswith("fix")
+    assert (await read_remedy(cluster, "ImagePullBackOff")).startswith("fix the new pod's image")
+    assert [text for text in cluster.refusals if f"{names.SURGE}=false" in text] == []
     assert (await scrape(cluster))[IDLE] > 600
 
     annotate(cluster, WEB, pod_start.STUCK, None)

@@ -163,6 +163,9 @@ async def test_the_old_pods_of_a_stalled_rollout_surge(cluster, replicas, floor)
 
     assert cluster.fewest == {"web": floor}
     assert not cluster.list_marked()
+    # The surges succeed, so the crashing pod of the new release is no cause of the wait.
+    assert cluster.refusals
+    assert [text for text in cluster.refusals if "fix" in text or "rash" in text] == []
 
 
 @with_webhook_cluster

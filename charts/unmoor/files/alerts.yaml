@@ -297,7 +297,7 @@ groups:
         # The gauge leaves only two minutes under a cordon, so the alert does not wait.
         expr: >-
           max by (cluster, job, namespace, node_name) (
-            unmoor_webhook_patience_ending{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
+            unmoor_patience_ending{job="unmoor"} and on (cluster, job, instance) unmoor_leader == 1
           ) > 0
         labels:
           severity: warning

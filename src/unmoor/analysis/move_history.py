@@ -1,5 +1,10 @@
-"""Lists the pods that the stored commands have moved, and says which moves are missing."""
+"""Lists the pods that drains have moved, and says which moves are missing.
 
+The records come from the stored commands, and from the pods' events. Only those have the drains of
+other clients.
+"""
+
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -9,11 +14,14 @@ from unmoor.analysis.history import build_entry, list_commands
 from unmoor.analysis.plan.schema import ReportStruct
 from unmoor.analysis.pool_history import includes_node
 from unmoor.lifecycle.disruption.cleanup import group_finished
+from unmoor.lifecycle.moves.events import read_record
+from unmoor.model.cluster import Event
 from unmoor.model.disruption import Disruption
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.snapshot import View
 
-_SHORT_KINDS = {
+EVENT_TTL_NOTE = "By default, Kubernetes keeps events for an hour."
+SHORT_KINDS = {
     "deploy": "deployment",
     "ds": "daemonset",
     "rs": "replicaset",
@@ -42,7 +50,7 @@ class MoveFilter(NamedTuple):
         kind, _, name = workload.lower().partition("/")
         resource, _, wanted_name = self.workload.lower().rpartition("/")
         wanted_kind = resource.partition(".")[0]  # It drops an API group.
-        is_kind = _SHORT_KINDS.get(wanted_kind, wanted_kind) in {"", kind, f"{kind}s"}
+        is_kind = SHORT_KINDS.get(wanted_kind, wanted_kind) in {"", kind, f"{kind}s"}
         return is_kind and name == wanted_name
 
     def overlaps(self, start: datetime, end: datetime | None) -> bool:
@@ -57,7 +65,8 @@ class MoveCoverage(ReportStruct):
     history limit has been reached, so earlier commands may have been deleted. ``omitted`` counts,
     by command, the records that did not fit. ``missing`` counts, by command, the pods that left its
     nodes without a record: a crash lost the record, or unmoor did not move the pod. Of those
-    commands, the ``unrecorded`` ones have no record at all.
+    commands, the ``unrecorded`` ones have no record at all. ``events_since`` is the time of the
+    oldest move that an event records.
     """
 
     since: datetime | None
@@ -65,6 +74,7 @@ class MoveCoverage(ReportStruct):
     omitted: dict[str, int]
     missing: dict[str, int]
     unrecorded: tuple[str, ...]
+    events_since: datetime | None = None
 
 
 class MoveHistory(NamedTuple):
@@ -74,14 +84,25 @@ class MoveHistory(NamedTuple):
     coverage: MoveCoverage
 
 
-def build_move_history(view: View, selected: MoveFilter) -> MoveHistory:
+def list_event_moves(events: Iterable[Event], selected: MoveFilter) -> list[MoveRecord]:
+    """Return the matching records of these events, oldest first."""
+    moves = filter(selected.matches, filter(None, map(read_record, events)))
+    return sorted(moves, key=lambda move: (move.moved_at, move.namespace, move.pod))
+
+
+def build_move_history(
+    view: View, selected: MoveFilter, events: Sequence[Event] = ()
+) -> MoveHistory:
     commands = [command for command in list_commands(view) if not command.is_observed]
-    moves = (
+    stored = [
         replace(move, command=command.name)
         for command in commands
         for move in command.status.pod_moves.records
         if selected.matches(move)
-    )
+    ]
+    known, reported = {move.uid for move in stored}, list_event_moves(events, MoveFilter())
+    others = {m.uid: m for m in reported if m.uid not in known and selected.matches(m)}
+    moves = (*stored, *others.values())
     relevant = [
         command
         for command in commands
@@ -96,6 +117,7 @@ def build_move_history(view: View, selected: MoveFilter) -> MoveHistory:
         omitted={c.name: count for c in relevant if (count := c.status.pod_moves.omitted)},
         missing={command.name: count for command, count in gaps},
         unrecorded=tuple(c.name for c, _ in gaps if not c.status.pod_moves.last_uid),
+        events_since=reported[0].moved_at if reported else None,
     )
     return MoveHistory(tuple(sorted(moves, key=lambda move: move.moved_at)), coverage)
 

@@ -16,6 +16,7 @@ from unmoor.app.handover import MAX_ATTEMPTS, require_pools
 from unmoor.errors import Failure
 from unmoor.model import gitops, handover, names
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.installation import choose_namespace
 from unmoor.model.kinds import CONFIG_MAPS, LEASES, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MAX_TIME
 from unmoor.policy.modes import pause
@@ -85,6 +86,7 @@ class Pauser:
         """Yield each change once it is made. An unknown pool prevents all of them."""
         if not self.request.pool_names:
             self._controllers = await self._find_holders(LEASE_NAME, is_early=True)
+            await self._follow_controller()
             yield await self._change(self.request.settings, CLUSTER)
         else:
             self.pools = await self._select_pools()
@@ -93,6 +95,13 @@ class Pauser:
                 yield await self._change(ref, f"{ref.kind.lower()}/{ref.name}")
             self._controllers = await self._find_holders(LEASE_NAME)
         await self._check_controller()
+
+    async def _follow_controller(self) -> None:
+        ref, running_in = self.request.settings, self._controllers
+        if running_in == []:
+            running_in = await self._find_holders(names.WEBHOOK_LEASE, is_early=True)
+        settings = CONFIG_MAPS.ref(ref.name, choose_namespace(ref.namespace, running_in or ()))
+        self.request = self.request._replace(settings=settings)
 
     async def read_all_pools(self) -> None:
         if not self.request.pool_names:

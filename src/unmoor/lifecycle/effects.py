@@ -149,6 +149,7 @@ class Publish(Effect, frozen=True, kw_only=True):
     reason: str
     message: str
     is_warning: bool = False
+    annotations: frozendict[str, str] = frozendict()
 
 
 class Nominate(Effect, frozen=True, kw_only=True):

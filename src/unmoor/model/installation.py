@@ -1,5 +1,6 @@
 """What a report knows about the controllers and CRDs that are installed in a cluster."""
 
+from collections.abc import Collection
 from datetime import datetime
 from typing import Annotated
 
@@ -7,6 +8,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.cluster import Lease, LeaseSpec
+from unmoor.model.config.settings import NAMESPACE
 from unmoor.model.core.meta import ObjectMeta
 
 _Time = Annotated[datetime, msgspec.Meta(tz=True)]
@@ -90,3 +92,9 @@ class Installation(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tr
 
     def list_leases(self, name: str) -> list[Lease]:
         return [leader.to_lease() for leader in self.leaders or () if leader.name == name]
+
+
+def choose_namespace(requested: str, running_in: Collection[str]) -> str:
+    """Return the namespace of the running controller, unless the user has named another one."""
+    is_found = requested == NAMESPACE and len(set(running_in)) == 1
+    return next(iter(running_in)) if is_found else requested

@@ -221,6 +221,7 @@ STATE_KEYS = (
     KeySpec(names.WEBHOOK_COUNTS, ("Lease",), "The next leader counts these admitted evictions."),
     KeySpec(names.MODE, ("Lease",), "It names the mode in which the controller runs."),
     KeySpec(names.SELF_REPORT, ("Lease",), "It has the controller's version and its own problems."),
+    KeySpec(names.MOVE, ("Event",), "It has the record of a pod's move."),
     KeySpec(names.WEBHOOK_STATUS, ("Lease",), "It has the result of the webhook's self-check."),
     KeySpec(names.PRICE_SOURCE, ("Lease",), "It names the source of the controller's prices."),
     KeySpec(names.SPOT_PRICES, ("Lease",), "It says whether the controller has real spot prices."),

@@ -1,13 +1,15 @@
-"""The record that each moved pod leaves: in the log, and in the Disruption of its command."""
+"""The record that each moved pod leaves: in the log, in its event and in its Disruption."""
 
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.model.core.meta import Struct
+from unmoor.model.duration import format_duration
 from unmoor.model.moment import MIN_TIME
 
 MAX_STORED_BYTES = 384 * 1024
@@ -33,6 +35,7 @@ class MoveRecord(Struct, kw_only=True):
     ``workload`` is ``Kind/name``, or "" for a bare pod. ``action`` is a ``MoveKind``, but is read
     as text, so that the records of a later release open. ``command`` names the Disruption, if the
     drain has one. ``overridden`` lists the protections that gave way to ``overridden_by``.
+    Only the eviction webhook sets ``client``, a user name, and ``held_seconds``.
     """
 
     moved_at: datetime = MIN_TIME
@@ -48,11 +51,18 @@ class MoveRecord(Struct, kw_only=True):
     command: str = ""
     overridden: tuple[str, ...] = ()
     overridden_by: str = ""
+    client: str = ""
+    held_seconds: Annotated[int, msgspec.Meta(ge=0, le=2**31)] = 0
 
     def to_fields(self) -> dict[str, object]:
         """Return the fields for the log and for reports, including the empty ones."""
         values = (msgspec.to_builtins(value) for value in msgspec.structs.astuple(self))
         return dict(zip(self.__struct_encode_fields__, values, strict=True))
+
+    def describe_request(self) -> str:
+        """Say which client requested the eviction, and for how long the webhook held it."""
+        hold = f"held for {format_duration(self.held_seconds)}" if self.held_seconds else ""
+        return f"requested by {self.client}, and {hold or 'not held'}" if self.client else hold
 
     def describe_overrides(self) -> str:
         if not self.overridden:

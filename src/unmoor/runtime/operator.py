@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 
 from unmoor import __version__
-from unmoor.lifecycle.moves.records import recognize_external_surge
 from unmoor.lifecycle.usage import controller as usage_controller
 from unmoor.lifecycle.usage import evictions
 from unmoor.model import kinds, names
@@ -265,8 +264,6 @@ class Operator:
         if any(reconciler.name == usage_controller.NAME for reconciler in reconcilers):
             self.store.subscribe(self._record_eviction)
         owner_counts.watch(self.store, self.ports.clock)
-        if self.options.has_webhook and not self.options.is_observing:
-            self.store.subscribe(self._record_external_surge)
         if self.options.moves_pods:
             self.store.subscribe(self._surge_kinds.notice)
             self.store.subscribe(self._notice_pod_group)
@@ -363,11 +360,6 @@ class Operator:
         for uid, _ in list(takewhile(lambda e: e[1].at.after(evictions.TTL_S) < now.mono, stored)):
             self.store.forget_observation(QueryKind.EVICTED_PODS, uid)
         self.store.record(QueryKind.EVICTED_PODS, eviction.pod.uid, Observation(now, eviction))
-
-    def _record_external_surge(self, kind: str, old: Any | None, new: Any | None) -> None:
-        move = recognize_external_surge(self.store, old, new) if kind == kinds.PODS.kind else None
-        if move is not None and self.loop.may_act():
-            self.loop.interpreter.moves.accept_external(move)
 
     def _reload_settings(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Apply changed settings; an invalid value keeps the last valid one.

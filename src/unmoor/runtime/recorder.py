@@ -158,6 +158,7 @@ class EventRecorder:
             reason=event.reason,
             message=event.message,
             is_warning=event.is_warning,
+            annotations=event.annotations,
         )
         is_combined = self._should_combine(key, now)
         series_key = msgspec.structs.replace(key, message=COMBINED) if is_combined else key
@@ -277,10 +278,11 @@ class EventRecorder:
             "name": event.regarding.name,
             "uid": event.regarding.uid,
         }
+        annotations = {"annotations": dict(event.annotations)} if event.annotations else {}
         return {
             "apiVersion": EVENTS.api_version,
             "kind": EVENTS.kind,
-            "metadata": {"name": ref.name, "namespace": ref.namespace},
+            "metadata": {"name": ref.name, "namespace": ref.namespace, **annotations},
             "involvedObject": {field: value for field, value in regarding.items() if value},
             "type": "Warning" if event.is_warning else "Normal",
             "reason": event.reason,

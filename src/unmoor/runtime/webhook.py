@@ -3,7 +3,7 @@
 Each replica admits what concerns no floor. Only the leader decides on the rest, and it counts an
 admitted eviction before it looks at the next request. So two requests never spend the same spare
 pod. The other replica passes them on, to the address on the Lease, from which the next leader also
-inherits the counts.
+inherits the counts. It also tells the leader of the evictions that it admits, for their records.
 
 An answer runs on the event loop and reads the live view, so it never waits for a pass.
 """
@@ -30,6 +30,7 @@ from unmoor.runtime.leader_election import LeaderElector
 from unmoor.runtime.ports import Api, PortError, Unreachable
 from unmoor.runtime.reconcile.loop import ReconcileLoop
 from unmoor.runtime.trace import StepRecord
+from unmoor.runtime.webhook_records import DepartureTracker
 
 NAME = "webhook-answers"
 """Logs and metrics list the answers under this controller."""
@@ -38,6 +39,7 @@ OUTAGE_TTL_S = 300.0
 """Two failures to reach the leader that are this far apart belong to different outages."""
 READ_TIMEOUT_S = 0.5
 FORWARD_TIMEOUT_S = 3.0
+NOTIFY_TIMEOUT_S = 0.5
 LEADERLESS = (
     "unmoor has no leader that can count evictions; keep retrying, since they are admitted within "
     f"{MAX_LEADERLESS_S:.0f}s"
@@ -68,6 +70,7 @@ class EvictionWebhook:
         self._api, self._loop, self._leader = api, loop, leader
         self._store, self._clock = loop.store, loop.clock
         self._outage: _Outage | None = None
+        self._departures = DepartureTracker(loop, self._record)
         self._store.subscribe(self._forget_ended)
         if leader is not None:
             store, now = self._store, self._clock.now
@@ -90,6 +93,7 @@ class EvictionWebhook:
         if self.is_leading():
             return await self._decide(request)
         if not _is_check(request) and not await self._find_drained(request):
+            await self._notify_leader(request, body)
             return encode_response(request)
         try:
             response = await self._forward_to_leader(body)
@@ -113,6 +117,7 @@ class EvictionWebhook:
         if _is_check(request):
             return encode_response(request, names.WEBHOOK_CHECK_REPLY)
         if (drained := await self._find_drained(request)) is None:
+            self._departures.note_request(request)
             return encode_response(request)
         if not self.is_leading():  # The Lease has ended during the read of the node.
             return self._answer_without_leader(request)
@@ -121,6 +126,7 @@ class EvictionWebhook:
         try:
             with self._store.memos.unchanged():
                 decided = answer.answer(self._store, node, pod, request.username, moment)
+            self._departures.note_request(request, decided)
             self._count(node, pod, decided, moment)
         except Exception:  # noqa: BLE001  # a bug; it is recorded, and must not block a drain
             self._record(Step(), moment, crash=traceback.format_exc())
@@ -156,6 +162,8 @@ class EvictionWebhook:
         is_newly_held = is_held and not external_drain.is_awaited(store, pod, moment)
         seen = store.observation(QueryKind.EXTERNAL_DRAIN, node.name)
         is_changed = seen is None or seen.result != decided.waits
+        if is_newly_held:
+            self._departures.note_first_refusal(node, pod, moment)
         if is_held:
             store.record(QueryKind.REFUSED_EVICTION, pod.uid, Observation(moment, result=True))
             # If the eviction is unmoor's own, its pod must not count against the next request.
@@ -182,6 +190,17 @@ class EvictionWebhook:
             store.forget_observation(QueryKind.EXTERNAL_DRAIN, old.name)
             for pod in store.pods_on(old.name):
                 store.forget_observation(QueryKind.REFUSED_EVICTION, pod.uid)
+
+    async def _notify_leader(self, request: EvictionRequest, body: bytes) -> None:
+        """Pass on a request that is admitted anyway, so that the pod's record names its client."""
+        pod = answer.find_pod(self._store, request)
+        node = self._store.node(pod.node_name) if pod else None
+        # The leader's answer is not used, so it must get no eviction that it could hold.
+        if request.is_dry_run or (pod and not (node and drainers.is_opted_out(node))):
+            return
+        with suppress(Unreachable, TimeoutError):
+            async with asyncio.timeout(NOTIFY_TIMEOUT_S):
+                await self._forward_to_leader(body)
 
     async def _forward_to_leader(self, body: bytes) -> bytes:
         address = self._leader.holder_address if self._leader else ""

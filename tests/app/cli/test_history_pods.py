@@ -7,12 +7,13 @@ import pytest
 
 from tests.support.app.loopback_cluster import LoopbackCluster
 from tests.support.builders import NOW, node_manifest, pod_manifest
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import Ref
 from unmoor.sim import fixtures
 
 FORCED = {"overridden": ["PDB db", "grace period"], "overriddenBy": "terminationGracePeriod"}
+BY_CLIENT = {"namespace": "default", "method": "eviction", "client": "ann", "heldSeconds": 95}
 UID = "29e821a4-c748-43e3-aba1-621582283d15"
 
 
@@ -35,6 +36,22 @@ def add_command(cluster, name, spec=None, **status):
     times = {"startedAt": "2020-03-01T08:00:00Z", "finishedAt": "2020-03-01T12:00:00Z"}
     body = {"status": {"phase": "Succeeded", **times, **status}}
     cluster.server.patch(ref, body, subresource="status")
+
+
+def add_move_event(cluster, record, namespace="default"):
+    """``record`` is the text of the annotation, or the fields of a move."""
+    text = record if isinstance(record, str) else json.dumps(record)
+    pod = "pod" if isinstance(record, str) else record["pod"]
+    ref = kinds.EVENTS.ref(f"{pod}.{len(cluster.server.list(kinds.EVENTS).items)}", namespace)
+    body = {
+        "metadata": {"name": ref.name, "annotations": {names.MOVE: text}},
+        "involvedObject": {"kind": "Pod", "namespace": namespace, "name": pod},
+        "reason": "Evicted",
+        "message": "evicted from node old",
+        "source": {"component": "unmoor"},
+        "lastTimestamp": "2020-03-01T13:00:00Z",
+    }
+    cluster.server.create(ref, body)
 
 
 def add_event(cluster, regarding, reason, message, component="unmoor"):
@@ -188,3 +205,61 @@ async def test_a_team_sees_that_its_workload_blocks_a_node(cluster):
     assert "[statefulset/db] its PDB gives way at noon" in text
     cluster.forbidden.add(("list", "Event"))
     assert "cannot read namespace default" in (await cluster.run("explain", "pod/db-0")).stderr
+
+
+async def test_the_history_has_the_moves_of_other_clients_once(cluster):
+    cluster.server.create(Ref("Namespace", "shop"), {"metadata": {"name": "shop"}})
+    add_move_event(cluster, move("web-1", "Deployment/web", "09", uid=UID), "shop")
+    add_move_event(cluster, move("cart-1", "Deployment/cart", "13", **BY_CLIENT))
+
+    report = await read(cluster, "history", "--pods")
+    text = " ".join((await cluster.run("history", "--pods")).stdout.split())
+
+    assert [move["pod"] for move in report["moves"]] == ["web-1", "1e5", "web-2", "cart-1"]
+    assert "Deployment/cart, node old, requested by ann, and held for 1m35s" in text
+    assert "The events of moves reach back to 2020-03-01T09:00:00Z." in text
+    cluster.forbidden = {("list", "Event")}
+    assert "events cannot be listed" in (await read(cluster, "history", "--pods"))["eventProblem"]
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        "",
+        "[1]",
+        move("x", "", "13", namespace="another"),
+        move("x", "", "13", **BY_CLIENT | {"heldSeconds": -1}),
+        move("x", "", "13", **BY_CLIENT, movedAt="2020-03-01T13:00:00"),
+    ],
+)
+async def test_an_event_without_a_valid_record_is_skipped(cluster, record):
+    add_move_event(cluster, record)
+
+    assert len((await read(cluster, "history", "--pods"))["moves"]) == 3
+
+
+@pytest.mark.parametrize("forbidden", [set(), {("list", "Node")}])
+@pytest.mark.parametrize("target", ["deployment/default/cart", "deploy/cart"])
+async def test_a_workload_is_explained_by_its_name(cluster, target, forbidden):
+    cluster.forbidden = forbidden
+    add_move_event(cluster, move("cart-1", "Deployment/cart", "13", **BY_CLIENT))
+    add_move_event(cluster, move("other-1", "Deployment/other", "14", **BY_CLIENT))
+
+    text = " ".join((await cluster.run("explain", target)).stdout.split())
+
+    assert text.startswith("Drains have moved 1 pod of deployment/default/cart, at 2020-03-01T13")
+    assert "pod cart-1 was evicted from node old: drift; requested by ann, and held for" in text
+    assert "The events of namespace default reach back to 2020-03-01T13:00:00Z." in text
+    missing = await cluster.run("explain", "statefulset/default/cart")
+    assert (missing.exit_code, "statefulset/default/cart" in missing.stderr) == (1, True)
+
+
+async def test_a_pod_names_the_client_that_removed_it_or_its_predecessor(cluster):
+    add_move_event(cluster, move("db-0", "StatefulSet/db", "13", **BY_CLIENT))
+    gone = await read(cluster, "explain", "pod/db-0")
+    cluster.server.create(kinds.PODS.ref("db-0", "default"), pod_manifest("db-0", nodeName="a"))
+
+    recreated = await read(cluster, "explain", "pod/db-0")
+
+    assert gone["answer"].startswith("Pod default/db-0 was removed from node old in a drain by ann")
+    assert "pod db-0 was evicted from node old" in recreated["because"][-1]["message"]

@@ -212,16 +212,30 @@ async def test_a_provisioner_is_paused_too(tmp_path):
 
 
 @pytest.mark.parametrize("has_settings", [True, False])
-async def test_a_controller_in_another_namespace_is_an_error(cluster, has_settings):
+async def test_a_namespace_without_the_controller_is_an_error(cluster, has_settings):
     cluster.server.delete(LEASE)
     add_controller(cluster, "ops")
-    if not has_settings:
-        cluster.server.delete(SETTINGS)
+    wrong = kinds.CONFIG_MAPS.ref(SETTINGS.name, "default")
+    if has_settings:
+        cluster.server.create(wrong, {"metadata": {"name": wrong.name}})
+
+    result = await run(cluster, "pause", "--all", "--namespace=default", *WHY)
+
+    assert (result.exit_code, cluster.server.has(wrong)) == (1, has_settings)
+    assert "--namespace ops" in result.stderr
+
+
+async def test_the_pause_goes_to_the_namespace_of_the_controller(cluster):
+    cluster.server.delete(LEASE)
+    add_controller(cluster, "ops")
 
     result = await run(cluster, "pause", "--all", *WHY)
 
-    assert (result.exit_code, cluster.server.has(SETTINGS)) == (1, has_settings)
-    assert "--namespace ops" in result.stderr
+    assert result.exit_code == 0, result.output
+    assert (
+        "unmoor.paused" in cluster.server.get(kinds.CONFIG_MAPS.ref(SETTINGS.name, "ops"))["data"]
+    )
+    assert "unmoor.paused" not in (cluster.server.get(SETTINGS).get("data") or {})
 
 
 async def test_missing_settings_are_created_unless_the_chart_has_others(cluster):

@@ -11,7 +11,9 @@ from unmoor import __version__
 from unmoor.app.cli import main
 from unmoor.app.webhook.registration import build_webhook
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.moment import rfc3339, rfc3339_micro
+from unmoor.sim import fixtures
 
 
 @pytest.fixture
@@ -23,13 +25,20 @@ async def cluster(tmp_path):
     return created
 
 
-async def add_lease(cluster, status, name=names.WEBHOOK_LEASE, mode="webhook", holder="unmoor-0"):
+async def add_lease(
+    cluster,
+    status,
+    name=names.WEBHOOK_LEASE,
+    mode="webhook",
+    holder="unmoor-0",
+    namespace="karpenter",
+):
     at = rfc3339_micro(cluster.clock.now().wall)
     spec = {"holderIdentity": holder, "leaseDurationSeconds": 600, "renewTime": at}
     report = json.dumps({"holder": holder, "version": __version__})
     annotations = {names.MODE: mode, names.WEBHOOK_STATUS: status, names.SELF_REPORT: report}
     body = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
-    await cluster.api.create(kinds.LEASES.ref(name, "karpenter"), body)
+    await cluster.api.create(kinds.LEASES.ref(name, namespace), body)
 
 
 async def add_held_node(cluster, name, *, held_s, has_pod=True):
@@ -60,6 +69,19 @@ async def test_status_lists_only_the_drains_that_are_still_held(cluster):
     assert report["answer"].startswith("The eviction webhook holds the drain of node held: pod")
     assert (report["problems"], report["controller"]["state"]) == ([], "webhook-only")
     assert "pod default/web-held may go at the client's next attempt" in text
+
+
+async def test_the_settings_are_read_in_the_namespace_of_the_controller(cluster):
+    await cluster.api.create(kinds.NAMESPACES.ref("ops"), {"metadata": {"name": "ops"}})
+    await add_lease(cluster, names.WEBHOOK_REACHABLE, namespace="ops")
+    await add_held_node(cluster, "a", held_s=900, has_pod=False)
+    settings = {"unmoor.webhookCordonWait": "soon"}
+    await cluster.api.create(*fixtures.settings_config_map(CONFIG_MAP_NAME, "ops", settings))
+
+    [problem] = (await read_status(cluster))["problems"]
+
+    assert problem["cause"].startswith("a setting is not applied")
+    assert "unmoor.webhookCordonWait" in problem["cause"]
 
 
 async def test_status_leads_with_a_failing_self_check(cluster):

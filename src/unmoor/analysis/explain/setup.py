@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.causes import build_cause_gate
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.explain import drains
 from unmoor.analysis.status.setup import Setup, find_stopped_provisioner, list_problems
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -17,7 +18,11 @@ from unmoor.model.state.snapshot import View
 def add_problems(
     report: Explanation, subject: object, view: View, moment: Moment, setup: Setup
 ) -> Explanation:
-    """The outcome of a node stays what a controller would decide."""
+    """The outcome of a node stays what a controller would decide, if one can run."""
+    if isinstance(subject, Node):
+        report = drains.add_to_node(report, subject, view, moment, setup)
+    elif isinstance(subject, Pod):
+        report = drains.add_to_pod(report, subject, view, moment, setup)
     if isinstance(subject, Pod) and report.outcome in {"placeable", "not-provisioned"}:
         return _add_stopped_provisioner(
             report, subject, find_stopped_provisioner(view, moment, setup)

@@ -5,7 +5,7 @@ go, or whether that would save money. ``explain`` and ``plan`` do that.
 
 ``report`` builds the ``schema`` from the controllers that ``setup`` finds, the problems that
 ``symptoms`` lists and the holds that ``groups`` sums up. ``limits`` adds the nodes whose pool has
-no room for a replacement.
+no room for a replacement, and ``drains`` what the drains of other clients wait for.
 
 Among the problems, an error is listed within two minutes, and a plain wait after five to ten. A
 workload that has been broken for over a day stays out of the headline.

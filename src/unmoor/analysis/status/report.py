@@ -9,7 +9,7 @@ from msgspec import UNSET
 from unmoor.analysis.diagnosis.disruption import describe_state, describe_without_controller
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.partial_drains import list_recorded
-from unmoor.analysis.status import symptoms
+from unmoor.analysis.status import drains, symptoms
 from unmoor.analysis.status.budget_remedy import find_rollout_failures
 from unmoor.analysis.status.groups import HoldSummary, describe_cause, summarize_holds
 from unmoor.analysis.status.nodes import find_broken_nodes
@@ -64,7 +64,8 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     ctx = FocusedContext(
         view, moment, (n for n in view.present_nodes() if n.node_pool_name in evaluated)
     )
-    if is_webhook_only := setup.controller.mode == "webhook" and not owned:
+    is_webhook_only = setup.controller.mode == "webhook" and not owned
+    if is_webhook_only or not setup.may_disrupt(view):
         evaluated = {}  # No hold applies to the drains of others.
     since = setup.controller.leader_since
     started_at = moment.mono - moment.since_s(since) if since else -inf
@@ -77,6 +78,8 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
     problems += symptoms.list_problems(ctx, setup, summary.nodes, due, failures)
     problems += _list_missed_expiries(view, moment, owned)
     webhook, webhook_problems = check_webhook(view, moment, setup)
+    has_held_drains = bool(webhook and webhook.drains)
+    problems += drains.list_problems(view, moment, has_webhook=has_held_drains)
     problems = sorted((*problems, *webhook_problems), key=_rank)
     statuses = sorted(
         _list_pools(view, setup, summary, set(evaluated)),
@@ -94,11 +97,11 @@ def build_status(view: View, moment: Moment, setup: Setup) -> StatusReport:
         state, answer = _answer_waiting(summary, owned)
     if is_webhook_only and not found:
         answer = describe_activity(webhook)
-    elif webhook and webhook.drains and not found:
+    elif has_held_drains and not found:
         answer = f"{describe_activity(webhook)} {answer}"
     return StatusReport(
         state=state,
-        answer=_add_problems(answer, problems, is_blocked=found is not None),
+        answer=_add_problems(answer, problems, is_blocked=bool(found or has_held_drains)),
         controller=setup.controller,
         problems=tuple(problems),
         pools=tuple(statuses),
@@ -204,8 +207,8 @@ def _rank(problem: SetupProblem) -> tuple[int, int]:
 def _add_problems(answer: str, problems: Sequence[SetupProblem], *, is_blocked: bool) -> str:
     """Lead with the first problem, and with as many more as fit in the headline.
 
-    With ``is_blocked``, the answer names a problem of the installation. That stays first, since
-    nothing else may recover, or be true, until it is solved.
+    With ``is_blocked``, the answer names a problem of the installation or a held drain. That stays
+    first, since nothing else may recover, or be true, until it is solved.
     """
     if not (leading := [problem for problem in problems if _is_for_headline(problem)]):
         return answer
@@ -231,7 +234,10 @@ def _answer_running(commands: Sequence[CommandStatus], groups: Sequence[HoldGrou
 
 def _answer_inactive(setup: Setup, pools: Sequence[PoolStatus]) -> str:
     if setup.autoscaler != KARPENTER or not pools:
-        return "unmoor disrupts no node, because the cluster has no NodePools."
+        return (
+            "unmoor disrupts no node, because the cluster has no NodePools. `unmoor impact` shows "
+            "what the drains of others do to its workloads."
+        )
     if not setup.karpenter_pools:
         return "unmoor disrupts no node, because Karpenter manages the Provisioners."
     answer = "unmoor disrupts no node, because no pool is adopted."

@@ -53,6 +53,22 @@ class Setup(NamedTuple):
         half = handover.find_missing_half(pool.metadata.annotations, pool.spec.disruption.budgets)
         return NO_OWNER if half == "annotation" else self.autoscaler
 
+    def may_disrupt(self, view: View) -> bool:
+        """Return whether unmoor's rules for removing nodes apply here, or would after an adoption.
+
+        They do not in webhook mode, or in a cluster without pools and a controller. An input
+        without Leases may come from any cluster, and ``--mode`` asks for those rules.
+        """
+        if not {modes.BESIDE.name, modes.STANDALONE.name}.isdisjoint(view.identity.modes):
+            return True
+        pools = view.all(NODE_POOLS).values()
+        if self.controller.mode == "webhook":
+            return any(self.get_owner(pool.name) == UNMOOR for pool in pools)
+        is_absent = self.controller.state is ControllerState.ABSENT
+        has_pools = any(pool.origin is not Origin.NODE_GROUP for pool in pools)
+        has_karpenter = bool(self.installation.list_leases(karpenter_lease.LEASE_NAME))
+        return has_pools or has_karpenter or not is_absent or self.autoscaler in {UNMOOR, KARPENTER}
+
     def list_pools(self, view: View) -> list[NodePool]:
         """Leave out the pools that a report derives from labels if Karpenter has no NodePool."""
         pools, has_karpenter = view.sorted(NODE_POOLS), self.autoscaler == KARPENTER
@@ -132,7 +148,8 @@ def list_problems(view: View, moment: Moment, setup: Setup) -> list[SetupProblem
     """Return what is missing. The problems that leave pools without disruption come first."""
     pools = [pool for pool in view.sorted(NODE_POOLS) if setup.get_owner(pool.name) == UNMOOR]
     owned, now = tuple(pool.name for pool in pools), moment.wall
-    problems = [*check_crds(setup, owned), *_check_controller(setup, pools)]
+    problems = [*check_crds(setup, owned)] if setup.may_disrupt(view) else []
+    problems += _check_controller(setup, pools)
     problems += check_self_report(view, setup.installation, now)
     problems += _check_missing_pools(view, setup)
     if setup.autoscaler == KARPENTER:

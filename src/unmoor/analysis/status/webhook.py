@@ -10,6 +10,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from unmoor.analysis.released_pods import describe_abandonment, describe_remedy
+from unmoor.analysis.status.drains import list_held
 from unmoor.analysis.status.schema import (
     ControllerState,
     HeldDrainCause,
@@ -27,7 +28,6 @@ from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.drainers import is_opted_out
-from unmoor.policy.webhook import held_drains
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
 _NETWORK_REMEDY = (
@@ -68,7 +68,6 @@ def check_webhook(
     problems += _check_released_pods(view, moment, has_controller=has_controller)
     if acting:
         problems += (*_check_second_leader(acting), *_check_opt_outs(view))
-        problems += _check_stuck_pods(view, moment)
     return status, problems
 
 
@@ -88,9 +87,9 @@ def _check_reachability(
     message = "reachable" if is_checked else "starting"
     if leader.name == names.OBSERVER_LEASE:
         message += ", and only observes"
-    drains = tuple(_list_drains(view, moment))
+    held = tuple(_list_drains(view, moment))
     state = WebhookState.REACHABLE if is_checked else WebhookState.STARTING
-    return WebhookStatus(state, message, drains), []
+    return WebhookStatus(state, message, held), []
 
 
 def _check_released_pods(
@@ -126,20 +125,6 @@ def _check_opt_outs(view: View) -> Iterator[SetupProblem]:
         yield SetupProblem("opt-out", cause, remedy, objects=tuple(f"node/{n}" for n in nodes))
 
 
-def _check_stuck_pods(view: View, moment: Moment) -> Iterator[SetupProblem]:
-    for pod in sorted(held_drains.list_stuck_pods(view, moment), key=lambda pod: pod.key):
-        cause = (
-            f"the drain of node {pod.node_name} waits for pod {'/'.join(pod.key)}, which is stuck "
-            "terminating"
-        )
-        remedy = "check the node's kubelet and container runtime"
-        if finalizers := pod.metadata.finalizers:
-            cause += f" because of its finalizers ({format_names(finalizers)})"
-            remedy = "check that their controllers are running, or remove the finalizers"
-        objects = (f"node/{pod.node_name}", str(object_ref(pod)))
-        yield SetupProblem(ProblemKind.TERMINATION, cause, remedy, summary=cause, objects=objects)
-
-
 def describe_activity(status: WebhookStatus | None) -> str:
     """Return the sentence on the webhook for the headline of ``unmoor status``."""
     if status is None:
@@ -167,11 +152,8 @@ def _list_configurations(view: View) -> list[str]:
 
 
 def _list_drains(view: View, moment: Moment) -> Iterator[HeldDrainStatus]:
-    """The table must decide as it does in the process that serves the webhook."""
-    view = view.freeze()
-    view.identity = replace(view.identity, has_webhook=True)
-    for drain in sorted(held_drains.list_held(view, moment), key=lambda d: (d.since, d.node.name)):
-        messages = held_drains.explain(view, drain, moment)
+    for drain, blockers in list_held(view, moment, has_webhook=True):
+        messages = [blocker.message for blocker in blockers]
         yield HeldDrainStatus(
             node=drain.node.name,
             drainer=drain.drainer.name.lower(),

@@ -11,6 +11,7 @@ from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.errors import Failure
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import Object
+from unmoor.model.installation import choose_namespace
 from unmoor.model.kinds import LEASES, Resource
 from unmoor.policy.modes import modes
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
@@ -95,7 +96,7 @@ class TargetCluster:
         with ``--observe``.
         """
         if namespaces := await self._find_active_leases(LEASE_NAME):
-            if self._options.namespace in namespaces:
+            if choose_namespace(self._options.namespace, namespaces) in namespaces:
                 return ApplyMode.CONTROLLER
             raise Failure(
                 f"unmoor is running in another namespace: use --namespace {namespaces[0]}"

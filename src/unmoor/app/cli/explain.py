@@ -1,8 +1,9 @@
-"""``unmoor explain``: explains the state of a node, NodeClaim, pod, NodePool or disruption."""
+"""``unmoor explain``: explains the state of a node, claim, pod, workload, pool or disruption."""
 
 import gc
 import importlib
 from difflib import get_close_matches
+from typing import NamedTuple
 
 import click
 
@@ -11,8 +12,12 @@ from unmoor.app.cli.shutdown_options import override_options
 from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
 from unmoor.errors import ClusterForbidden, Failure
 lazy from unmoor.analysis.explain.setup import add_problems
+lazy from unmoor.analysis.explain.workload import WorkloadName
+lazy from unmoor.analysis.move_history import SHORT_KINDS
 lazy from unmoor.analysis.shutdown_preview import ShutdownOverrides
 lazy from unmoor.app.cli import explain_pod
+lazy from unmoor.app.cli.explain_workload import print_workload
+lazy from unmoor.model.core.pod import Pod
 lazy from unmoor.model.formatting import format_names, join_limited
 lazy from unmoor.model.kinds import KINDS
 lazy from unmoor.model.state.snapshot import View
@@ -28,8 +33,20 @@ _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
     **dict.fromkeys(("nodeclaim", "machine"), "node_claim"),
 }
 """Maps each accepted spelling to the name of the module that explains that kind."""
+_WORKLOAD_KINDS = ("deployment", "statefulset", "daemonset", "replicaset", "job", "rollout")
 MAX_SUGGESTION_CANDIDATES = 5_000
 """Caps the names that are compared with a misspelled one."""
+
+
+class _Request(NamedTuple):
+    """``kind_arg`` is the kind as the user has spelled it. Only a shutdown has ``shutdown``."""
+
+    kind: str
+    kind_arg: str
+    parts: list[str]
+    output: str
+    is_verbose: bool
+    shutdown: ShutdownOverrides | None
 
 
 class _NotFound(Failure):
@@ -41,6 +58,7 @@ class _NotFound(Failure):
     examples=(
         "unmoor explain node/ip-10-0-29-153.ec2.internal --sample",
         "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
+        "unmoor explain deployment/shop/checkout",
         "unmoor explain nodepool/default -o json",
         "unmoor explain node/ip-10-0-29-153.ec2.internal --set pdb/shop/cart.spec.minAvailable=2",
         "unmoor explain shutdown node/ip-10-0-29-153.ec2.internal --config kubelet-config.yaml",
@@ -66,11 +84,11 @@ def explain(
     *,
     verbose: bool,
 ) -> None:
-    """Explain why a node is kept or removed, or why a pod is unschedulable. Read-only.
+    """Explain why a node stays or goes, why a drain hangs, or why a pod moved or is Pending.
 
     OBJECT is node/NAME, nodeclaim/NAME (or machine/NAME), pod/[NAMESPACE/]NAME, nodepool/NAME (or
-    provisioner/NAME), or disruption/NAME. The conclusion comes first, then each blocker with its
-    fix and its expiry time.
+    provisioner/NAME), disruption/NAME, or a workload such as deployment/[NAMESPACE/]NAME. The
+    conclusion comes first, then each blocker with its fix and its expiry time. Read-only.
 
     For a pod that is gone, or with access to one namespace only, it shows what unmoor has reported.
 
@@ -90,39 +108,52 @@ def explain(
             "the shutdown options apply only to: unmoor explain shutdown node/NAME"
         )
     # `kubectl get -o name` prints the API group after the kind.
-    kind = _KIND_ALIASES.get(kind_arg.lower().partition(".")[0].removesuffix("s"))
+    resource = kind_arg.lower().partition(".")[0]
+    resource = SHORT_KINDS.get(resource, resource.removesuffix("s"))
+    if resource in _WORKLOAD_KINDS and not is_shutdown and all(parts) and len(parts) in {1, 2}:
+        namespace, _, name = "/".join(parts).rpartition("/")
+        print_workload(source, edits, WorkloadName(resource, namespace, name), output)
+        return
+    kind = _KIND_ALIASES.get(resource)
     is_named = all(parts) and 1 <= len(parts) <= 1 + (kind == "pod")
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: expected node/NAME, pod/NAMESPACE/NAME, "
-            "nodeclaim/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
+            "deployment/NAMESPACE/NAME or another workload, nodeclaim/NAME, nodepool/NAME, "
+            "disruption/NAME or shutdown node/NAME"
         )
-    topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
+    shutdown = overrides if is_shutdown else None
+    _explain_object(source, edits, _Request(kind, kind_arg, parts, output, verbose, shutdown))
+
+
+def _explain_object(source: SourceOptions, edits: tuple[str, ...], request: _Request) -> None:
+    is_shutdown, output = request.shutdown is not None, request.output
+    topic, extra_args = ("shutdown", [request.shutdown]) if is_shutdown else (request.kind, [])
     package = "diagnosis" if topic == "disruption" else "explain"
     module = importlib.import_module(f"unmoor.analysis.{package}.{topic}")
     explain_subject = getattr(module, f"explain_{topic}")
     with without_gc():
-        if (found := _find_subject(source, edits, (kind, kind_arg), parts, output)) is None:
+        if (found := _find_subject(source, edits, request)) is None:
             return
         snapshot, subject = found
         view, moment = snapshot.store.freeze(), snapshot.moment
         explanation = explain_subject(view, moment, subject, *extra_args)
         if not is_shutdown:
             explanation = add_problems(explanation, subject, view, moment, get_setup(snapshot))
-        is_brief = explanation.object.startswith("node/") and not (verbose or is_shutdown)
+        if isinstance(subject, Pod):
+            explanation = explain_pod.add_past(explanation, snapshot, source, subject)
+        is_brief = explanation.object.startswith("node/") and not (
+            request.is_verbose or is_shutdown
+        )
         reports.print_explanation(snapshot, output, explanation, is_brief=is_brief)
         gc.freeze()  # This avoids a full collection just before exit.
 
 
 def _find_subject(
-    source: SourceOptions,
-    edits: tuple[str, ...],
-    kinds: tuple[str, str],
-    parts: list[str],
-    output: str,
+    source: SourceOptions, edits: tuple[str, ...], request: _Request
 ) -> tuple[ClusterSnapshot, object] | None:
     """Return None for a pod that the cluster does not show, once its past has been printed."""
-    kind, kind_arg = kinds
+    kind, kind_arg, parts, output, *_ = request
     try:
         snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
     except ClusterForbidden:

@@ -3,6 +3,7 @@
 import re
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
+lazy import asyncio
 
 import click
 
@@ -13,10 +14,15 @@ lazy from unmoor.analysis.history import build_entries, list_commands, sum_entri
 lazy from unmoor.analysis.move_history import MoveFilter, build_move_history
 lazy from unmoor.analysis.plan.build import describe_commitments
 lazy from unmoor.analysis.usage_report import UsageReport
+lazy from unmoor.app.connect import connect
+lazy from unmoor.model.cluster import Event
 lazy from unmoor.model.usage_record import RecordError
 lazy from unmoor.policy.context import bill
 lazy from unmoor.reports import terminal
 lazy from unmoor.reports.render import history_text, move_output, reports
+lazy from unmoor.runtime.clock import SystemClock
+lazy from unmoor.runtime.ports import PortError
+lazy from unmoor.snapshot.sources.namespace import list_move_events
 lazy from unmoor.snapshot.types import ClusterSnapshot
 
 
@@ -97,6 +103,7 @@ def history(source: SourceOptions, **kwargs: Any) -> None:
     Reads the Disruption objects and the daily record that the controller keeps. Read-only.
 
     With --pods, it shows when and why each pod moved, and which protections were overridden.
+    That includes the drains that the eviction webhook has seen, for as long as their events last.
     """
     options = HistoryOptions(**kwargs)
     if options.node:
@@ -106,7 +113,7 @@ def history(source: SourceOptions, **kwargs: Any) -> None:
         raise click.UsageError("--until, --pod-namespace, --workload and -o csv need --pods")
     snapshot = read_snapshot(source)
     if options.pods:
-        _print_moves(snapshot, options)
+        _print_moves(snapshot, source, options)
     else:
         _print_commands(snapshot, options)
 
@@ -115,7 +122,22 @@ def _resolve_time(snapshot: ClusterSnapshot, time: float | datetime | None) -> d
     return snapshot.moment.plus(-time) if isinstance(time, float) else time
 
 
-def _print_moves(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
+def _read_move_events(source: SourceOptions) -> tuple[list[Event], str]:
+    """Return the events, or why there are none."""
+
+    async def read() -> list[Event]:
+        async with connect(source.kubeconfig, source.context, SystemClock()) as api:
+            return await list_move_events(api)
+
+    if source.paths or source.sample:
+        return [], "a dump has no events"
+    try:
+        return asyncio.run(read()), ""
+    except PortError as error:
+        return [], f"events cannot be listed ({error})"
+
+
+def _print_moves(snapshot: ClusterSnapshot, source: SourceOptions, options: HistoryOptions) -> None:
     since, until = (_resolve_time(snapshot, time) for time in (options.since, options.until))
     if since and until and until < since:
         raise click.UsageError("--until is before --since, so no move can match")
@@ -123,14 +145,19 @@ def _print_moves(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:
     if is_explicit is click.core.ParameterSource.COMMANDLINE and not options.pod_namespace:
         terminal.echo("note: --namespace is that of the settings; -n selects pods", err=True)
     selected = MoveFilter(options.pod_namespace, options.workload, options.node, since, until)
-    result = build_move_history(snapshot.store, selected)
+    events, problem = _read_move_events(source)
+    result = build_move_history(snapshot.store, selected, events)
     if options.output == "csv":
         click.echo(move_output.render_csv(result.moves), nl=False)
-        for note in (*move_output.describe_coverage(result.coverage), *snapshot.warnings()):
+        for note in (
+            *move_output.describe_coverage(result.coverage, problem),
+            *snapshot.warnings(),
+        ):
             terminal.echo(note, err=True)
         return
     report = {"moves": [move.to_fields() for move in result.moves], "coverage": result.coverage}
-    reports.print_report(snapshot, options.output, report, move_output.format_text(result))
+    lines = move_output.format_text(result, problem)
+    reports.print_report(snapshot, options.output, report | {"eventProblem": problem}, lines)
 
 
 def _print_commands(snapshot: ClusterSnapshot, options: HistoryOptions) -> None:

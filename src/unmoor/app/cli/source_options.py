@@ -66,7 +66,9 @@ def settings_options(function: Callable[..., Any]) -> Callable[..., Any]:
         help="The name of the settings ConfigMap.",
     )(function)
     return click.option(
-        "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."
+        "--namespace",
+        default=NAMESPACE,
+        help=f"The namespace of the settings. Defaults to the controller's, or else {NAMESPACE}.",
     )(function)
 
 

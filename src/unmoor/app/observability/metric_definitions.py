@@ -215,7 +215,7 @@ KARPENTER_METRICS = (
 UNMOOR_METRICS = (
     _gauge("webhook_unreachable", "1 while the leader's self-check of the eviction webhook fails."),
     _gauge("webhook_held_seconds", "How long a node's drain has made no progress.", "node_name"),
-    _gauge("webhook_patience_ending", "1 from shortly before a patience ends.", "node_name"),
+    _gauge("patience_ending", "1 from shortly before a patience or a hard end.", "node_name"),
     _gauge("leader", "1 on the replica that leads, and 0 on a standby."),
     _counter(
         "interruption_unmatched_messages",
@@ -362,6 +362,11 @@ UNMOOR_METRICS = (
         "webhook_evictions_total",
         "The webhook's answers to evictions from nodes that are being drained.",
         "result",
+    ),
+    _counter(
+        "webhook_outages_prevented_total",
+        "Drains in which the webhook kept a workload's last pod, majority or floor.",
+        "loss",
     ),
     _counter(
         "webhook_below_floor_seconds_total",

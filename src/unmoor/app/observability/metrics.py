@@ -36,9 +36,11 @@ from unmoor.app.observability.state_metrics import (
 )
 from unmoor.lifecycle.beside import prices
 from unmoor.lifecycle.effects import Evict, MetricSample
+from unmoor.lifecycle.webhook import prevented
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.forecast import ending_waits
 from unmoor.policy.modes import handover_state
 from unmoor.policy.webhook import held_drains
 from unmoor.runtime.ports import Clock, Executor
@@ -148,6 +150,7 @@ class Metrics:
                 await executor.run(lambda: self._observe_costs(view))
                 self._observe_handovers(view)
                 self._observe_held_drains(view)
+                self._observe_patience(view)
             return await executor.run(self.render)
         finally:
             self._state_collector.view = None
@@ -173,17 +176,21 @@ class Metrics:
         if not view.identity.has_webhook:
             return
         self._families["webhook_held_seconds"].drop({})
-        self._families["webhook_patience_ending"].drop({})
+        for kind in prevented.OutageKind:  # `increase` misses the first sample of a new series.
+            self.observe(prevented.METRIC, {"loss": kind}, 0)
         now = self._clock.now()
         idle = [
             (p.node_name, now.since_s(p.stops_by)) for p in held_drains.list_stuck_pods(view, now)
         ]
-        for drain in held_drains.list_held(view, now):
-            idle.append((drain.node.name, held_drains.get_idle_s(view, drain, now)))
-            if held_drains.is_patience_ending(view, drain, now):
-                self.observe("webhook_patience_ending", {"node_name": drain.node.name})
+        held = held_drains.list_held(view, now)
+        idle += ((drain.node.name, held_drains.get_idle_s(view, drain, now)) for drain in held)
         for node_name, idle_s in sorted(idle):  # The longest time of each node is set last.
             self.observe("webhook_held_seconds", {"node_name": node_name}, idle_s)
+
+    def _observe_patience(self, view: View) -> None:
+        self._families["patience_ending"].drop({})
+        for node_name in ending_waits.list_nodes(view, self._clock.now()):
+            self.observe("patience_ending", {"node_name": node_name})
 
     def render(self) -> bytes:
         """Render all metrics in the text format; safe to call from another thread."""

@@ -106,15 +106,3 @@ def build_for_undo(view: View, pod: Pod, cause: str) -> MoveRecord:
             view, pod, MoveCause(Method.DRAIN if is_manual else Method.LIFECYCLE, text)
         )
     return build_record(view, pod, MoveCause(command.spec.method, text, command.name))
-
-
-def recognize_external_surge(view: View, old: Pod | None, new: Pod | None) -> MoveRecord | None:
-    """Return a record if this change is the eviction of a pod that the webhook has surged."""
-    if old is None or old.metadata.labels.get(names.SURGING) != names.SURGED_BY_WEBHOOK:
-        return None
-    if not old.is_released or old.is_deleting or not (new is None or new.is_deleting):
-        return None
-    # unmoor itself evicts the pod of a second surge, and has recorded that.
-    if old.has_surge_target or not (new or old).has_eviction_condition:
-        return None
-    return build_record(view, old, MoveCause(Method.EVICTION, "another client drains the node"))

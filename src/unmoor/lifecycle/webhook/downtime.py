@@ -1,7 +1,8 @@
 """Measures the downtime that follows an eviction which a workload could not spare.
 
 The webhook admits such an eviction with ``--observe``, and when its table gives way. The times are
-in memory, so a change of leader loses the measurement.
+in memory, so a change of leader ends the measurement. The metrics rise with every step, and the
+event follows at the end.
 """
 
 from typing import NamedTuple
@@ -50,7 +51,7 @@ def find_loss(view: View, pod: Pod) -> Loss | None:
     workload = resolve_controller(view, adopter) if adopter else None
     if (workload := workload or workload_health.get_workload(view, pod)) is None:
         return None
-    floor = min(compute_floor(workload, get_pdbs(view, pod)), _count_ready(view, workload))
+    floor = min(compute_floor(workload, get_pdbs(view, pod)), count_ready(view, workload))
     stateful_set = view.get(kinds.STATEFUL_SETS, workload.name, workload.namespace)
     if stateful_set and stateful_set.uid not in workload.controller_uids:
         stateful_set = None
@@ -58,7 +59,7 @@ def find_loss(view: View, pod: Pod) -> Loss | None:
     return Loss(workload, floor, kinds.object_ref(owner))
 
 
-def _count_ready(view: View, workload: Workload) -> int:
+def count_ready(view: View, workload: Workload) -> int:
     """A released pod serves although its workload no longer owns it."""
     deployment = view.get(kinds.DEPLOYMENTS, workload.name, workload.namespace)
     if deployment is not None and workload.can_surge:
@@ -71,21 +72,22 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     seen = view.observation(QueryKind.EVICTION_BELOW_FLOOR, key)
     if seen is None or not isinstance(loss := seen.result, Loss):
         return Step()
-    ready = _count_ready(view, loss.workload)
+    ready = count_ready(view, loss.workload)
     earlier = memory or Memory(moment.mono, ready)
     elapsed_s = moment.mono - earlier.at
-    now = Memory(
-        moment.mono,
-        ready,
-        below_floor_s=earlier.below_floor_s + (elapsed_s if earlier.ready < loss.floor else 0),
-        down_s=earlier.down_s + (0 if earlier.ready else elapsed_s),
+    below_floor_s = elapsed_s if earlier.ready < loss.floor else 0.0
+    down_s = 0.0 if earlier.ready else elapsed_s
+    now = Memory(moment.mono, ready, earlier.below_floor_s + below_floor_s, earlier.down_s + down_s)
+    metrics = (
+        MetricSample("webhook_below_floor_seconds_total", value=below_floor_s),
+        MetricSample("webhook_downtime_seconds_total", value=down_s),
     )
     is_below = ready < loss.floor and moment.mono < seen.at.after(MAX_MEASURED_S)
     # The view may not show the admitted eviction yet.
     awaits_eviction = not now.below_floor_s and moment.mono < seen.at.after(ADMITTED_S)
     if is_below or awaits_eviction:
-        return Step(memory=now, wake_at=moment.after(POLL_S))
-    return _report(loss, now) if now.below_floor_s else Step()
+        return Step(memory=now, wake_at=moment.after(POLL_S), metrics=metrics)
+    return join(_report(loss, now), Step(metrics=metrics)) if now.below_floor_s else Step()
 
 
 def _report(loss: Loss, measured: Memory) -> Step[Memory]:
@@ -104,8 +106,4 @@ def _report(loss: Loss, measured: Memory) -> Step[Memory]:
         is_warning=True,
         is_blocking=False,
     )
-    metrics = (
-        MetricSample("webhook_below_floor_seconds_total", value=measured.below_floor_s),
-        MetricSample("webhook_downtime_seconds_total", value=measured.down_s),
-    )
-    return join(report_step(verdict), Step(metrics=metrics))
+    return report_step(verdict)

@@ -8,6 +8,9 @@ from unmoor.model.core.meta import JSON, Struct
 
 _TOO_MANY_REQUESTS = 429
 
+REQUESTED_BY, UNMOOR = "requested-by", "unmoor"
+"""The annotation with which the descheduler and unmoor mark their evictions, and unmoor's value."""
+
 
 class InvalidReview(ValueError):
     """The body is not an AdmissionReview."""
@@ -61,6 +64,11 @@ class EvictionRequest(NamedTuple):
     username: str
     annotations: dict[str, str]
     is_dry_run: bool
+
+    @property
+    def is_from_unmoor(self) -> bool:
+        """Whether a process of unmoor has sent it, which records the move itself."""
+        return self.annotations.get(REQUESTED_BY) == UNMOOR
 
 
 def decode_request(body: bytes) -> EvictionRequest:

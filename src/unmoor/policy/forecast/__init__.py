@@ -2,5 +2,6 @@
 
 ``node_holds`` lists everything that keeps each node, and ``blockers`` the workloads behind that.
 ``estimate`` says when a rollout ends, and ``deadlines`` whether that is early enough.
+``ending_waits`` names the nodes whose workloads may soon go below their floors.
 Nothing here decides on a command.
 """

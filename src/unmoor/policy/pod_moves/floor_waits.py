@@ -1,17 +1,20 @@
 """Holds a pod without which its workload would be below its floor, and describes the wait."""
 
+from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.formatting import pluralize
+from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.pod_moves import move_clock
+from unmoor.policy.pod_moves import move_clock, surge, surge_eligibility
 from unmoor.policy.pod_moves.availability import ReplicaState
-from unmoor.policy.pod_moves.floor import get_workload_floor
+from unmoor.policy.pod_moves.floor import Floor, get_workload_floor
 from unmoor.policy.pod_moves.floor_check import FloorCheck
 from unmoor.policy.pod_moves.successor import SuccessorState
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads import workload_health
+from unmoor.policy.workloads import deployments, workload_health
 
 
 def wait(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
@@ -117,6 +120,8 @@ def describe_problem(ctx: MoveContext, pod: Pod) -> str:
         return ""
     workloads = (floor.workload, *workload_health.list_partners(view, floor.workload))
     unready = (p for each in workloads for p in each.list_unready(view) if not p.is_terminal)
+    if own := _find_surging_revision(view, pod, floor):
+        unready = (other for other in unready if other.metadata.is_owned_by(own.uid))
     for other in sorted(unready, key=lambda other: (other.created_at, other.name), reverse=True):
         name = "/".join(other.key)
         if other.is_deleting:
@@ -137,3 +142,18 @@ def describe_problem(ctx: MoveContext, pod: Pod) -> str:
         if missing > 0:
             return f"its owner has not replaced {pluralize(missing, 'evicted pod')}"
     return ""
+
+
+def _find_surging_revision(view: View, pod: Pod, floor: Floor) -> ReplicaSet | None:
+    """Return the pod's ReplicaSet if its surge needs no unready pod of a stalled rollout."""
+    owner = surge.find_adopter(view, pod) if pod.is_released else get_owner(view, pod)
+    if not isinstance(owner, ReplicaSet) or not floor.workload.controller_uids[1:]:
+        return None
+    is_waiting = deployments.is_rolling_out(view, pod) or not surge_eligibility.will_surge(
+        view, pod
+    )
+    if is_waiting and not pod.is_released:
+        return None
+    others = (p for p in floor.workload.list_pods(view) if not p.metadata.is_owned_by(owner.uid))
+    ready = sum(other.is_ready and not other.is_released for other in others)
+    return owner if owner.spec.desired + ready >= floor.pods else None

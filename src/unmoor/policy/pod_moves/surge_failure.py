@@ -29,6 +29,7 @@ from unmoor.policy.pod_moves.surge_rejections import (
 )
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.policy.workloads import deployments, workload_health
+from unmoor.policy.workloads.workload_health.pod_status import CONFIG_ERROR, PULL_ERRORS
 
 QUOTA_GRACE_S = 10.0
 """A ReplicaSet retries several times within this period, so one failed request ends no surge."""
@@ -182,6 +183,13 @@ def describe_problem(view: View, pod: Pod, moment: Moment) -> str | None:
 
 
 def describe_remedy(view: View, pod: Pod) -> str:
+    """Without a surge, a pod that lacks its image or its configuration would still not start."""
+    new_pods = surge.list_new_pods(view, pod) if pod.is_released else ()
+    errors = {workload_health.get_start_error(new) for new in new_pods}
+    if not errors.isdisjoint(PULL_ERRORS):
+        return "fix the new pod's image, or its access to the registry"
+    if CONFIG_ERROR in errors:
+        return "fix the Secret or the ConfigMap that the new pod needs"
     deployment = deployments.get_deployment(view, pod) or pod
     is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
     return (

@@ -4,7 +4,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from unmoor.model import kinds
-from unmoor.model.core.admission_review import EvictionRequest
+from unmoor.model.core.admission_review import REQUESTED_BY, EvictionRequest
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import join_clauses
@@ -28,7 +28,7 @@ from unmoor.policy.webhook import external_drain
 from unmoor.policy.workloads import workload_health
 
 _VPA_USERS = ("vpa-updater", "vertical-pod-autoscaler-updater")
-_DESCHEDULER_ANNOTATION = ("requested-by", "sigs.k8s.io/descheduler")
+_DESCHEDULER_ANNOTATION = (REQUESTED_BY, "sigs.k8s.io/descheduler")
 
 
 class Result(StrEnum):
@@ -86,7 +86,8 @@ def answer(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> A
     if view.identity.is_observing:
         message = f"without --observe, this eviction would be refused: {cause}"
         return Answer(Result.OBSERVED, message, waits)
-    return Answer(Result.HELD, join_clauses(cause, describe_remedy(ctx, pod, move)), waits)
+    remedy = describe_remedy(ctx, pod, move, drainers.describe_opt_out(node))
+    return Answer(Result.HELD, join_clauses(cause, remedy), waits)
 
 
 def has_given_way(view: View, node: Node, pod: Pod, username: str, moment: Moment) -> bool:
@@ -131,8 +132,8 @@ def describe_hold(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
     return join_clauses(cause, move.note)
 
 
-def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
-    """The opt-out of the node is no remedy for a PDB, whose message has its own."""
+def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> str:
+    """``escape`` is how to accept the downtime. A PDB ignores that, and has its own remedy."""
     view, drain = ctx.view, ctx.drain
     if move.reason is Reason.PDB_BLOCKED:
         return move.remedy
@@ -146,7 +147,7 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove) -> str:
         remedy += f", until {rfc3339(end)} at most"
     if is_blocked_by_pdbs(pod, get_pdbs(view, pod)):
         return remedy
-    return f"{remedy}, or {drainers.describe_opt_out(drain.node)}"
+    return f"{remedy}, or {escape}"
 
 
 def _describe_giving_way(pod: Pod, move: PodMove) -> str:

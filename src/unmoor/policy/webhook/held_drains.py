@@ -1,19 +1,18 @@
 """Lists the drains that the webhook holds, with their causes, for ``status`` and the alerts."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
-from math import inf
 from typing import NamedTuple
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import Message
-from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, waits
 from unmoor.policy.drain.drain import explain_pdb_block, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.drain.drainers import Drainer
-from unmoor.policy.pod_moves import decision, floor_waits, move_clock, patience
+from unmoor.policy.pod_moves import decision, floor_waits, move_clock
 from unmoor.policy.pod_moves.floor import get_workload_floor
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext
 from unmoor.policy.verdict import Reason
@@ -21,8 +20,7 @@ from unmoor.policy.webhook import answer, external_drain
 
 MAX_SILENCE_S = external_drain.GIVE_UP_S + 2 * waits.RESOLUTION_S
 """A client whose last stored request is this old has given up, even if that record lags."""
-MIN_WARNING_S = 2 * MINUTE
-"""The alert precedes the end of a patience by a tenth of its length, and at least by this much."""
+_IGNORE_FLOORS = "accept the downtime with `unmoor drain --ignore-floors`"
 
 
 class HeldDrain(NamedTuple):
@@ -81,36 +79,31 @@ def get_idle_s(view: View, drain: HeldDrain, moment: Moment) -> float:
     return moment.since_s(min(map(get_progress_time, drain.held)))
 
 
-def is_patience_ending(view: View, drain: HeldDrain, moment: Moment) -> bool:
-    """Return whether the patience of a held pod ends soon if nothing changes, or has ended."""
+def explain(
+    view: View, drain: HeldDrain, moment: Moment, *, has_webhook: bool
+) -> list[tuple[Pod, Message]]:
+    """Say why each workload holds the drain. Those that need a user come first.
+
+    Without the webhook, the client is ``unmoor drain``, which evicts a pod as soon as it may go.
+    """
     ctx = external_drain.build_context(view, drain.node, moment)
-    for pod in _pick_one_per_workload(view, drain):
-        length_s = patience.get_length_s(ctx, pod)
-        if length_s == inf or _is_blocked_by_pdbs(view, pod):
-            continue
-        warning_s = max(MIN_WARNING_S, length_s / 10)
-        later = Moment(moment.plus(warning_s), moment.after(warning_s))
-        if patience.has_ended(MoveContext(view, ctx.drain, later), pod):
-            return True
-    return False
+    escape = drainers.describe_opt_out(drain.node) if has_webhook else _IGNORE_FLOORS
+    pods = pick_one_per_workload(view, drain.held)
+    if not has_webhook:
+        pods = [pod for pod in pods if _is_blocked_by_pdbs(view, pod) or not _may_go(ctx, pod)]
+    found = ((pod, *_explain_pod(ctx, pod, escape)) for pod in pods)
+    return [(pod, message) for pod, _, message in sorted(found, key=lambda entry: not entry[1])]
 
 
-def explain(view: View, drain: HeldDrain, moment: Moment) -> list[Message]:
-    """Say why each workload holds the drain. Those that need a user come first."""
-    ctx = external_drain.build_context(view, drain.node, moment)
-    found = (_explain_pod(ctx, pod) for pod in _pick_one_per_workload(view, drain))
-    return [message for _, message in sorted(found, key=lambda pair: not pair[0])]
-
-
-def _pick_one_per_workload(view: View, drain: HeldDrain) -> list[Pod]:
+def pick_one_per_workload(view: View, pods: Iterable[Pod]) -> list[Pod]:
     """The other pods of a workload wait for the one that is surging."""
     picked: dict[str, Pod] = {}
-    for pod in sorted(drain.held, key=lambda pod: (not pod.is_released, not pod.is_ready)):
+    for pod in sorted(pods, key=lambda pod: (not pod.is_released, not pod.is_ready)):
         picked.setdefault(_get_wait_key(view, pod), pod)
     return [*picked.values()]
 
 
-def _explain_pod(ctx: MoveContext, pod: Pod) -> tuple[bool, Message]:
+def _explain_pod(ctx: MoveContext, pod: Pod, escape: str) -> tuple[bool, Message]:
     """Return whether the pod's wait needs a user, and its cause and remedy."""
     view, move = ctx.view, decision.decide(ctx, pod)
     is_allowed = move.action is MoveAction.EVICT
@@ -122,17 +115,28 @@ def _explain_pod(ctx: MoveContext, pod: Pod) -> tuple[bool, Message]:
         return False, Message(cause, "keep retrying")
     is_stuck = move.action is MoveAction.KEEP or bool(floor_waits.describe_problem(ctx, pod))
     cause = answer.describe_hold(ctx, pod, move)
-    return is_stuck, Message(cause, answer.describe_remedy(ctx, pod, move))
+    return is_stuck, Message(cause, answer.describe_remedy(ctx, pod, move, escape))
+
+
+def _may_go(ctx: MoveContext, pod: Pod) -> bool:
+    return decision.decide(ctx, pod).action is MoveAction.EVICT
 
 
 def _is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
     return is_blocked_by_pdbs(pod, get_pdbs(view, pod))
 
 
+def is_drained_by_client(view: View, node: Node) -> bool:
+    """Return whether the node has the sign of another client's drain, even if it has opted out."""
+    if drainers.is_opted_out(node):
+        return node.is_cordoned_or_tainted and not (node.disruption or node.is_unreachable)
+    return drainers.find_drainer(view, node) not in {None, Drainer.COMMAND}
+
+
 def list_stuck_pods(view: View, moment: Moment) -> Iterator[Pod]:
     """Yield the pods that outlast their grace period on a drained node, whose client waits."""
     for node in view.present_nodes():
-        if drainers.find_drainer(view, node) in {None, Drainer.COMMAND}:
+        if not is_drained_by_client(view, node):
             continue
         for pod in view.pods_on(node.name):
             is_late = pod.is_deleting and moment.since_s(pod.stops_by) >= move_clock.FAILURE_GRACE_S

@@ -36,7 +36,7 @@ def format_history(
 ) -> Iterator[str]:
     if not entries:
         yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
-        yield "A node that a user or the cloud deleted has no command; see the log."
+        yield "Other drains have no command. `unmoor history --pods` lists their recent moves."
     for sentence in _format_totals(entries, totals, pools):
         yield from wrap("", sentence)
     if commitments is not None:

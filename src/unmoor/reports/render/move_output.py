@@ -4,7 +4,7 @@ import csv
 import io
 from collections.abc import Iterator, Sequence
 
-from unmoor.analysis.move_history import MoveCoverage, MoveHistory
+from unmoor.analysis.move_history import EVENT_TTL_NOTE, MoveCoverage, MoveHistory
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.moment import rfc3339
 from unmoor.model.move_record import MoveRecord
@@ -13,10 +13,10 @@ from unmoor.reports.render.reports import wrap
 from unmoor.reports.render.spreadsheets import protect_cell
 
 
-def format_text(history: MoveHistory) -> Iterator[str]:
+def format_text(history: MoveHistory, event_problem: str) -> Iterator[str]:
     moves = history.moves
-    yield f"{pluralize(len(moves), 'pod')} moved." if moves else "No stored move matches."
-    for sentence in describe_coverage(history.coverage):
+    yield f"{pluralize(len(moves), 'pod')} moved." if moves else "No recorded move matches."
+    for sentence in describe_coverage(history.coverage, event_problem):
         yield from wrap("", sentence)
     if not moves:
         return
@@ -26,15 +26,22 @@ def format_text(history: MoveHistory) -> Iterator[str]:
     yield from ("", heading)
     for move, row in zip(moves, rows, strict=True):
         yield row
-        yield from wrap("  ", f"{move.workload or 'bare pod'}, node {move.node}, {move.command}")
+        parts = (move.workload or "bare pod", f"node {move.node}", move.command)
+        yield from wrap("  ", ", ".join(filter(None, (*parts, move.describe_request()))))
         yield from wrap("  ", move.cause)
         yield from wrap("  ", move.describe_overrides())
 
 
-def describe_coverage(coverage: MoveCoverage) -> Iterator[str]:
-    if coverage.since is None:
-        yield "No commands are stored."
+def describe_coverage(coverage: MoveCoverage, event_problem: str) -> Iterator[str]:
+    """``event_problem`` says why the events were not read."""
+    if event_problem:
+        yield f"The drains of other clients are missing, because {event_problem}."
+    elif coverage.events_since:
+        since = rfc3339(coverage.events_since)
+        yield f"The events of moves reach back to {since}. {EVENT_TTL_NOTE}"
     else:
+        yield f"No event records a move. {EVENT_TTL_NOTE}"
+    if coverage.since:
         yield f"The stored commands reach back to {rfc3339(coverage.since)}."
     if coverage.is_truncated:
         yield "Older commands may have been deleted; unmoor.disruptionHistoryLimit keeps more."
@@ -46,7 +53,7 @@ def describe_coverage(coverage: MoveCoverage) -> Iterator[str]:
             f"nodes of {format_names([*missing])}. That happens if a pod ends or is deleted by "
             "something else, or if the controller stops before it has stored the move."
         )
-    yield 'The lines "moved pod" in the log also have the moves of nodes without a command.'
+    yield 'The lines "moved pod" in unmoor\'s log have every move, for as long as you keep them.'
 
 
 def render_csv(moves: Sequence[MoveRecord]) -> str:

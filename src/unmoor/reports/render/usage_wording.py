@@ -19,8 +19,8 @@ from unmoor.model.moment import HOUR, rfc3339
 TITLE = "Cost, evictions and downtime by pool"
 NO_RECORD = (
     "There is no daily record yet. A controller that observes or acts first writes it after "
-    "running for timing.recordInterval (5m by default), in its own namespace, which --namespace "
-    "selects."
+    "running for timing.recordInterval (5m by default). Webhook mode writes none, but `unmoor "
+    "history --pods` lists its moves, and its dashboard has the outages that it has prevented."
 )
 MEASURE_NAMES = {
     "cost": "The cost per requested unit",

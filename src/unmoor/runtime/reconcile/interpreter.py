@@ -35,6 +35,7 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.cluster import ConfigMap
+from unmoor.model.core.admission_review import REQUESTED_BY, UNMOOR
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.fencing import build_fencing_target
 from unmoor.model.karpenter.discovery import decode_selectors
@@ -354,6 +355,8 @@ class Interpreter:
                 await self._delete(Delete(ref=ref, grace_s=effect.grace_s, cause=effect.cause))
             else:
                 body = build_eviction_body(ref, effect.grace_s)
+                if effect.moves:  # The webhook would otherwise record the move a second time.
+                    body["metadata"]["annotations"] = {REQUESTED_BY: UNMOOR}
                 await self._api.create(ref, body, subresource="eviction")
 
         problem = await self._write(ref, evict)

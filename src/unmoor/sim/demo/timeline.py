@@ -278,7 +278,8 @@ class Timeline:
             self.add(self._provisioner, f"{node_claim} is no longer needed: {detail}")
 
     def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
-        if new is None or (old is not None and old.phase == new.phase):
+        # The record of ``unmoor drain`` is no command, and its evictions have their own lines.
+        if new is None or new.is_manual_drain or (old is not None and old.phase == new.phase):
             return
         nodes = ", ".join(node.name for node in new.spec.nodes)
         detail = f": {new.status.message}" if new.status.message else ""

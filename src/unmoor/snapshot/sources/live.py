@@ -5,16 +5,18 @@ It never requests Secrets, or a ConfigMap with another name than the settings or
 
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import datetime
 from http import HTTPStatus
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.status.setup import list_leaders
 from unmoor.errors import ClusterForbidden, Failure
 from unmoor.model import karpenter_v1, names, usage_record
 from unmoor.model.core.meta import JSON
-from unmoor.model.installation import Leader
+from unmoor.model.installation import Leader, choose_namespace
 from unmoor.model.kinds import (
     CONFIG_MAPS,
     EVENTS,
@@ -76,6 +78,23 @@ async def read_cluster(
     # A Lease expires within seconds, so it is read last.
     await _read_leaders(api, inventory)
     inventory.taken_at = clock.now().wall
+    await _follow_controller(api, inventory, inventory.taken_at)
+
+
+async def _follow_controller(api: Api, inventory: Inventory, now: datetime) -> None:
+    """Use the settings and the record of the running controller's namespace."""
+    leaders, (requested, name) = list_leaders(inventory.installation, now), inventory.settings_key
+    namespace = choose_namespace(requested, [leader.namespace for leader in leaders[:1]])
+    if namespace == requested:
+        return
+    with suppress(ApiError, Unreachable):  # The reports then say that their settings are wrong.
+        query = Query(namespace=namespace, fields=f"metadata.name={name}")
+        page = await api.list(CONFIG_MAPS.raw(), query, limit=PAGE_SIZE)
+        inventory.settings_key, inventory.record_problem = (namespace, name), ""
+        known = inventory.objects[CONFIG_MAPS.kind]
+        _add_config_maps(inventory, () if inventory.settings_key in known else page.items)
+        if (namespace, usage_record.CONFIG_MAP_NAME) not in known:
+            await _read_record(api, inventory)
 
 
 async def read_warnings(api: Api, inventory: Inventory) -> None:
