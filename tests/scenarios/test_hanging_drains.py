@@ -190,3 +190,15 @@ async def test_unmoor_drain_waits_for_a_floor_without_the_webhook(cluster):
     remedy = await read_remedy(cluster, pod, "until its replacement is ready")
 
     assert remedy.endswith("`unmoor drain --ignore-floors`")
+
+
+@with_webhook_cluster
+async def test_a_pod_is_pending_because_every_node_is_cordoned(cluster):
+    await start_on_a(cluster, has_webhook=False)
+    cluster.cordon("b")
+    await cluster.time(cluster.drain("a"))
+    await cluster.run_for(600)
+
+    status, _ = await read_reports(cluster, kinds.PODS.ref(name_of(cluster.pods()[0]), "default"))
+
+    assert "only cordoned nodes have room (a, b)" in status.answer

@@ -145,11 +145,13 @@ def assemble(
         progress=found.progress,
     )
     _record_catalog(store, catalog, moment)
+    converted: list[str] = []
     if is_managed:
         notes = _prepare_managed(found, store)
     else:
         notes = [_describe_handover(found) or controller_note(controller)]
-        notes += _convert(found, store, catalog.types, has_pools=has_pools)
+        converted += _convert(found, store, catalog.types, has_pools=has_pools)
+        notes += converted
         _finish_conversion(found, store, catalog.types, moment)
     _report_ignored_values(found, store, is_managed=is_managed)
     unserved = _describe_unserved(found) if store.identity.reports_beside else ()
@@ -169,6 +171,7 @@ def assemble(
         notes=tuple(filter(None, (namespace_warning, *found.notes, *notes, *price_notes))),
         price_notes=tuple(price_notes),
         unserved_notes=unserved,
+        group_notes=() if has_pools else tuple(converted),
         raw=found.raw,
         installation=found.installation,
         has_controller=_has_controller(found, moment),

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from unmoor.analysis.status.schema import SetupProblem
 from unmoor.analysis.status.setup import INPUT, UNMOOR, Setup, judge_controller
 from unmoor.model import names
@@ -23,6 +25,14 @@ def get_setup(snapshot: ClusterSnapshot) -> Setup:
     )
     autoscaler = UNMOOR if is_standalone else str(snapshot.controller)
     return Setup(controller, autoscaler, pools, snapshot.installation, (*_list_gaps(snapshot),))
+
+
+def drop_cost_notes(snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    """Drop the notes on prices and node groups if nothing consolidates the cluster."""
+    if get_setup(snapshot).may_disrupt(snapshot.store):
+        return snapshot
+    unused = {*snapshot.price_notes, *snapshot.group_notes}
+    return replace(snapshot, prices="", notes=tuple(n for n in snapshot.notes if n not in unused))
 
 
 def _with_edits(snapshot: ClusterSnapshot, pool: NodePool) -> NodePool:

@@ -94,7 +94,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     recorded, and ``prices`` names their price book. If the prices are from another region than the
     cluster's, ``substitute_price_region`` names it. ``notes`` lists the assumptions that were made,
     ``price_notes`` those about prices, and ``unserved_notes`` those about pools that the controller
-    would skip.
+    would skip. ``group_notes`` say how node groups were inferred.
 
     ``raw`` has the JSON of each object by kind and key, if that was requested. ``unconverted`` is
     the inventory, if NodePools were converted from it. With ``is_one_namespace``, the pods appear
@@ -117,6 +117,7 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     price_notes: tuple[str, ...] = ()
     unserved_notes: tuple[str, ...] = ()
+    group_notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
     is_one_namespace: bool = False
     is_manifests: bool = False

@@ -84,6 +84,17 @@ async def test_the_settings_are_read_in_the_namespace_of_the_controller(cluster)
     assert "unmoor.webhookCordonWait" in problem["cause"]
 
 
+@pytest.mark.parametrize("command", ["status", "explain node/a", "history --pods"])
+async def test_no_report_mentions_consolidation_or_prices(cluster, command):
+    await add_lease(cluster, names.WEBHOOK_REACHABLE)
+    await add_held_node(cluster, "a", held_s=900)
+
+    result = await cluster.run(*command.split())
+
+    assert result.exit_code == 0, result.output
+    assert [word for word in ("consolidat", "price") if word in result.stdout.lower()] == []
+
+
 async def test_status_leads_with_a_failing_self_check(cluster):
     await add_lease(cluster, "the API server admitted a dry run")
 

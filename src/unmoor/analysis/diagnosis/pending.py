@@ -11,7 +11,8 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import join_limited
+from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import PVCS
@@ -20,6 +21,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.provisioning import offerings, pending_pods
+lazy from unmoor.engine.binpacking.scheduler import LazyFailures
 
 DEFAULT_SCHEDULER = "default-scheduler"
 
@@ -115,12 +117,30 @@ class PendingCauses:
         if not (closest := self._find_closest(pod)):  # The limit on diagnosis work is reached.
             return Message(f"no node fits{_quote_scheduler(pod)}", _refer_to_explain(pod))
         pool = self._view.node_pool(closest[0].destination)
+        # No setting of an inferred node group could be changed.
+        if pool and pool.origin is Origin.NODE_GROUP and (cordons := self._check_cordons(pod)):
+            return cordons
         is_unusable = closest[0].constraint is Constraint.NODE_POOL
         if pool and is_unusable and (conflict := self._check_requirements(pool)):
             return conflict
         fix = describe_fix(self._view, [closest])
         cause = f"no existing or new node fits: {join_limited(map(str, closest))}"
         return Message(cause, join_clauses(fix, _refer_to_explain(pod)))
+
+    def _check_cordons(self, pod: Pod) -> Message | None:
+        unplaced = self.plan.unschedulable
+        has_cordon = any(node.spec.unschedulable for node in self._view.present_nodes())
+        if not (has_cordon and isinstance(unplaced, LazyFailures)):
+            return None
+        nodes = [
+            failures[0].destination
+            for failures in unplaced.destinations(pod.key)[0]
+            if {failure.constraint for failure in failures} == {Constraint.UNSCHEDULABLE}
+        ]
+        if not nodes:
+            return None
+        cause = f"only cordoned nodes have room ({format_names(sorted(nodes))})"
+        return Message(cause, "add a node, or run `kubectl uncordon` for one of them")
 
     def _check_requirements(self, pool: NodePool) -> Message | None:
         if pool.name not in self._conflicts:

@@ -23,7 +23,7 @@ lazy from unmoor.model.kinds import KINDS
 lazy from unmoor.model.state.snapshot import View
 lazy from unmoor.reports.render import reports
 lazy from unmoor.snapshot.loader import without_gc
-lazy from unmoor.snapshot.setup import get_setup
+lazy from unmoor.snapshot.setup import drop_cost_notes, get_setup
 lazy from unmoor.snapshot.types import ClusterSnapshot
 
 _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "disruption")} | {
@@ -155,7 +155,7 @@ def _find_subject(
     """Return None for a pod that the cluster does not show, once its past has been printed."""
     kind, kind_arg, parts, output, *_ = request
     try:
-        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
+        snapshot = drop_cost_notes(read_snapshot(source, edits=edits, reads_warnings=True))
     except ClusterForbidden:
         if kind != "pod" or edits:
             raise

@@ -13,7 +13,7 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot
 from unmoor.errors import ClusterForbidden, Failure
 from unmoor.model.formatting import format_names, join_limited
 from unmoor.reports.render import reports
-from unmoor.snapshot.setup import get_setup
+from unmoor.snapshot.setup import drop_cost_notes, get_setup
 from unmoor.snapshot.types import ClusterSnapshot
 
 
@@ -22,7 +22,7 @@ def print_workload(
 ) -> None:
     """The namespace of ``name`` may be ""."""
     try:
-        snapshot = read_snapshot(source, edits=edits, reads_warnings=True)
+        snapshot = drop_cost_notes(read_snapshot(source, edits=edits, reads_warnings=True))
     except ClusterForbidden:
         if edits:
             raise

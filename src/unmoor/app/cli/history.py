@@ -22,6 +22,7 @@ lazy from unmoor.reports import terminal
 lazy from unmoor.reports.render import history_text, move_output, reports
 lazy from unmoor.runtime.clock import SystemClock
 lazy from unmoor.runtime.ports import PortError
+lazy from unmoor.snapshot.setup import drop_cost_notes
 lazy from unmoor.snapshot.sources.namespace import list_move_events
 lazy from unmoor.snapshot.types import ClusterSnapshot
 
@@ -111,7 +112,7 @@ def history(source: SourceOptions, **kwargs: Any) -> None:
     has_filter = options.until is not None or options.pod_namespace or options.workload
     if not options.pods and (has_filter or options.output == "csv"):
         raise click.UsageError("--until, --pod-namespace, --workload and -o csv need --pods")
-    snapshot = read_snapshot(source)
+    snapshot = drop_cost_notes(read_snapshot(source))
     if options.pods:
         _print_moves(snapshot, source, options)
     else:
