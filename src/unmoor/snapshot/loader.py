@@ -134,9 +134,8 @@ def assemble(
     _set_mode(found, store, mode, moment)
     is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
-    if not is_managed and not has_pools:
-        for node in store.sorted(kinds.NODES):
-            adoption.overwrite(store, node_groups.with_standard_labels(node))
+    if has_groups := not (is_managed or has_pools):
+        _add_standard_labels(store)
     catalog, price_notes = prices.build_catalog(
         store.sorted(kinds.NODES),
         is_managed=is_managed,
@@ -145,17 +144,15 @@ def assemble(
         progress=found.progress,
     )
     _record_catalog(store, catalog, moment)
-    converted: list[str] = []
     if is_managed:
-        notes = _prepare_managed(found, store)
+        notes, converted = _prepare_managed(found, store), []
     else:
         notes = [_describe_handover(found) or controller_note(controller)]
-        converted += _convert(found, store, catalog.types, has_pools=has_pools)
-        notes += converted
+        converted = _convert(found, store, catalog.types, has_pools=has_pools)
         _finish_conversion(found, store, catalog.types, moment)
     _report_ignored_values(found, store, is_managed=is_managed)
     unserved = _describe_unserved(found) if store.identity.reports_beside else ()
-    notes += (*unserved, *_list_notes(found, store, catalog.types, moment))
+    notes += (*converted, *unserved, *_list_notes(found, store, catalog.types, moment))
     skipped, found.skipped[skipped_before:] = tuple(found.skipped), []
     namespace_warning = completeness.single_namespace_warning(found)
     return ClusterSnapshot(
@@ -171,7 +168,7 @@ def assemble(
         notes=tuple(filter(None, (namespace_warning, *found.notes, *notes, *price_notes))),
         price_notes=tuple(price_notes),
         unserved_notes=unserved,
-        group_notes=() if has_pools else tuple(converted),
+        group_notes=tuple(converted) if has_groups else (),
         raw=found.raw,
         installation=found.installation,
         has_controller=_has_controller(found, moment),
@@ -213,6 +210,11 @@ def assemble_without_prices(found: Inventory) -> ClusterSnapshot:
         installation=found.installation,
         is_one_namespace=bool(namespace_warning),
     )
+
+
+def _add_standard_labels(store: Store) -> None:
+    for node in store.sorted(kinds.NODES):
+        adoption.overwrite(store, node_groups.with_standard_labels(node))
 
 
 def _add_events(found: Inventory, store: Store) -> None:

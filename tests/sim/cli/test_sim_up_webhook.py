@@ -34,3 +34,17 @@ async def test_the_only_replica_is_evicted_after_its_successor_is_ready(tmp_path
     assert b"aws.clusterName" not in printed
     assert b"or older" not in b" ".join(printed.split())
     assert cluster.stderr == ""
+
+
+async def test_the_record_of_a_manual_drain_is_not_shown_as_a_command(tmp_path):
+    async with start_sim(tmp_path / "kubeconfig", "--mode=webhook", api_version=None) as cluster:
+        ref = kinds.DISRUPTIONS.ref("drain-1")
+        spec = {"method": "drain", "nodes": [], "summary": "node-1"}
+        await cluster.api.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+        await cluster.api.patch(ref, {"status": {"phase": "Succeeded"}}, subresource="status")
+        await cluster.api.patch(kinds.NODES.ref("node-1"), {"spec": {"unschedulable": True}})
+        assert await cluster.stop() == 0
+
+    texts = [event.get("text", "") for event in cluster.events]
+    assert "node node-1 is cordoned" in texts
+    assert [text for text in texts if "drain-1" in text or "0 nodes" in text] == []
