@@ -118,6 +118,7 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
         ("1 pending degraded", "2"),
         web("ab", spec=spreading(names.HOSTNAME)),
     ),
+    row("a node is added", ("0 down", "1"), web("a"), NO_ROOM, adds_nodes=True),
     row("a pool launches a node", ("0 down", "1"), web("a"), IN_POOL, node_pool()),
     row("a pool at its limit", ("0 down pending", "0 down pending"), web("a"), IN_POOL, FULL_POOL),
     row("pods pile up on the second node", ("0 down", "2"), web("ab"), nodes="ab"),

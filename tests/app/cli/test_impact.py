@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.app.kubectl_dumps import encode_list, node
+from tests.support.app.v1_dumps import member, node_pool, read_report
 from tests.support.app.workloads import owner, replica
 from unmoor.app.cli import main
 
@@ -75,6 +76,11 @@ def test_an_input_without_pdbs_cannot_pass():
     assert result.exit_code == 1
     assert "the input has no PodDisruptionBudget objects" in " ".join(result.stdout.split())
     assert "--fail-on cannot pass" in result.stderr
+
+
+def test_plan_points_here_if_no_pool_manages_the_nodes():
+    assert "run `unmoor impact`" in read_report([node("a")], "plan")
+    assert "unmoor impact" not in read_report([node_pool(), *member("a")], "plan")
 
 
 @pytest.mark.slow

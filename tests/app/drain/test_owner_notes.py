@@ -4,9 +4,9 @@ from datetime import datetime
 
 import pytest
 
+from tests.support.app.drain_preview import dry_run_drain
 from tests.support.app.kubectl_dumps import NOW, node
 from tests.support.app.workloads import owner, replica, unready
-from unmoor.app.drain.dry_run import dry_run_drain
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import names
 from unmoor.model.core.meta import Ref

@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from tests.support.app.drain_preview import dry_run_drain
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from tests.support.virtual_time import until
 from unmoor.app.drain import surges
-from unmoor.app.drain.dry_run import dry_run_drain
 from unmoor.app.drain.progress import format_event, format_result
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, DrainResult, NodeDrainer
 from unmoor.cloud.catalog.instance_types import ec2_types
@@ -168,7 +168,7 @@ def test_surge_moves_the_members_of_a_quorum_one_at_a_time(surge, fewest) -> Non
         result = await harness.drain(surge=surge, timeout_s=120)
 
         assert (result.is_drained, min(counts)) == (True, fewest)
-        assert any("majority" in note for note in preview.notes) is not surge
+        assert [w.fewest_ready for w in preview.workloads.values()] == ([] if surge else [fewest])
 
     run_scenario(scenario)
 
@@ -556,7 +556,28 @@ def test_dry_run_counts_bare_pods_together(min_available: int, *, is_drainable: 
         dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
 
         assert dry_run.is_drainable == is_drainable
-        assert ["would stall" in pod.reason for pod in dry_run.pods] == [not is_drainable] * 2
+        assert (
+            any("PDB default/bare" in p.reason for p in dry_run.pods if p.action == "held")
+            is not is_drainable
+        )
+
+    run_scenario(scenario)
+
+
+def test_dry_run_expects_a_pinned_pod_to_be_evicted_as_the_drain_does() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        server, on_a = harness.env.server, {names.HOSTNAME: "a"}
+        server.patch(NODES.ref("a"), {"metadata": {"labels": on_a}})
+        template = fixtures.pod_template(APP, {}, nodeSelector=on_a)
+        server.create(*fixtures.workload(kinds.STATEFUL_SETS, APP, "default", template, replicas=2))
+        await harness.env.clock.sleep(10)
+
+        preview = await dry_run_drain(harness.api, "a", harness.env.clock.now(), surge=True)
+
+        assert [pod.action for pod in preview.pods] == ["evicted", "evicted"]
+        assert "it can run only on this node" in preview.pods[1].reason
+        assert [outcome.fewest_ready for outcome in preview.workloads.values()] == [0]
+        assert (await harness.drain(surge=True, timeout_s=120)).is_drained
 
     run_scenario(scenario)
 

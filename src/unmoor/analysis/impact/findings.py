@@ -59,7 +59,7 @@ def _check_holds(setting: DrainSetting, fates: Sequence[PodFate]) -> Iterator[_F
     view, pod = setting.view, fate.pod
     pdbs = drain.get_pdbs(view, pod)
     is_closed = len(pdbs) == 1 and pdbs[0].needs_all_pods and not pdbs[0].sync_error
-    lacking = (_get_unplaced(setting, other) for other in fates if not other.has_surged)
+    lacking = (_get_unplaced(setting, other) for other in fates)
     unplaced = next(filter(None, lacking), None)
     if fate.is_held_by_pdb and is_closed and not fate.pod.is_released:
         yield Harm.BLOCKED, _describe_closed_pdb(pdbs[0]), fate.hold.remedy
@@ -76,7 +76,10 @@ def _describe_closed_pdb(pdb: PodDisruptionBudget) -> str:
 
 
 def _get_unplaced(setting: DrainSetting, fate: PodFate) -> UnplacedPod | None:
+    """Return why the pod's successor has no room, if it has none."""
     placement = setting.placements[fate.pod.uid]
+    if fate.has_surged and placement.beside is not Room.NONE:
+        return None
     return placement.unplaced if placement.after is Room.NONE or fate.hold else None
 
 
@@ -162,7 +165,7 @@ def _check_pod(setting: DrainSetting, fate: PodFate) -> Iterator[_Finding]:
         if not local.list_other_nodes(view, setting.node):
             cause = f"claim {local.claim.name} is a local volume, which is lost with its node"
             yield Harm.LOCAL_DATA, cause, "keep the node, or copy the data before you delete it"
-    if not fate.has_surged and (unplaced := _get_unplaced(setting, fate)):
+    if unplaced := _get_unplaced(setting, fate):
         yield Harm.PENDING, _describe_lack(unplaced), _ROOM_REMEDIES[unplaced.cause]
     if pod.has_empty_dir:
         yield Harm.EMPTY_DIR, "its emptyDir data is lost", "use a PersistentVolumeClaim to keep it"

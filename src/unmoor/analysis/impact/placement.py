@@ -16,6 +16,7 @@ from typing import NamedTuple, override
 from msgspec.structs import replace
 
 from unmoor.analysis import room
+from unmoor.analysis.impact.schema import Scope
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
 from unmoor.engine import limits
 from unmoor.engine.kube_scheduler import score
@@ -114,13 +115,15 @@ class _CordoningCache(Cache):
 
 
 class Placer:
-    """Places the pods of the nodes in ``order``. ``view`` must be frozen."""
+    """Places the pods of the scope's nodes. ``view`` must be frozen."""
 
-    def __init__(self, view: View, order: Sequence[str], *, nodes_return: bool) -> None:
-        self._view, self._nodes_return = view, nodes_return
+    def __init__(self, view: View, scope: Scope) -> None:
+        self._view, self._scope = view, scope
         by_name = {node.name: node for node in view.sorted(NODES)}
         # With the drained nodes first, the first node that fits is one that has returned.
-        states = (room.to_state_node(view, by_name[n]) for n in dict.fromkeys((*order, *by_name)))
+        states = (
+            room.to_state_node(view, by_name[n]) for n in dict.fromkeys((*scope.nodes, *by_name))
+        )
         self._cache = _CordoningCache.from_nodes(view, states, SchedulerPodCache())
         self._returned: set[str] = set()
         self._pool_nodes = defaultdict[str, list[Node]](list)
@@ -131,7 +134,7 @@ class Placer:
     def place(self, node: Node, pods: Sequence[Pod]) -> dict[str, Placement]:
         """Drain the node of these pods, and return the placement of each by its UID."""
         cache = self._cache
-        cache.set_cordoned({node.name} | (set() if self._nodes_return else cache.cordoned))
+        cache.set_cordoned({node.name} | (set() if self._scope.nodes_return else cache.cordoned))
         checked = [pod for pod in pods if self._is_checked(pod)]
         constrained = (pod for pod in checked if pod_constraints.list_selectors(self._view, pod))
         beside = {pod.uid: self._place_beside(node, pod) for pod in constrained}
@@ -150,7 +153,7 @@ class Placer:
         cache.empty(node.name)
         for pod in unbound:
             cache.assume(node.name, cache.get_pod_info(pod))
-        if self._nodes_return:
+        if self._scope.nodes_return:
             self._returned.add(node.name)
         for uid, early in beside.items():
             final = placements[uid]
@@ -192,7 +195,7 @@ class Placer:
 
     def _gets_new_node(self, node: Node, pod: Pod) -> bool:
         name = node.node_pool_name
-        if not name or pinned_pods.is_pinned(self._view, pod, node):
+        if not (name or self._scope.adds_nodes) or pinned_pods.is_pinned(self._view, pod, node):
             return False
         if name not in self._may_launch:
             self._may_launch[name] = self._is_within_limits(name)

@@ -51,6 +51,13 @@ class DrainOutcome(NamedTuple):
     fates: dict[WorkloadName, list[PodFate]]
     problems: dict[WorkloadName, list[Problem]]
 
+    @property
+    def time(self) -> NodeDrainTime:
+        if held := [str(n) for n, own in sorted(self.fates.items()) if any(f.hold for f in own)]:
+            return NodeDrainTime(seconds=None, blocked_by=tuple(held))
+        gone_s = (fate.gone_s for own in self.fates.values() for fate in own)
+        return NodeDrainTime(seconds=ceil(max(gone_s, default=0)))
+
 
 class NodePrediction(NamedTuple):
     """``ready`` has the ready pods of each of the node's workloads before the drain."""
@@ -69,13 +76,13 @@ def predict(
     for prediction in predict_nodes(view, moment, scope):
         nodes.append(prediction)
         progress(f"predicted the drains of {len(nodes):,} of {len(scope.nodes):,} nodes")
-    return summarize(view, nodes, scope)
+    return summarize(nodes, scope)
 
 
 def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePrediction]:
     source = view.freeze()
     projection, successors = DrainProjection(source), Successors(source, moment)
-    placer = Placer(source, scope.nodes, nodes_return=scope.nodes_return)
+    placer = Placer(source, scope)
     timeouts = pods.get_stuck_timeouts(source)
     for node in filter(None, map(source.node, scope.nodes)):
         evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
@@ -138,7 +145,7 @@ def _name_workload(view: View, pod: Pod) -> WorkloadName:
     return WorkloadName(pod.namespace, owner.name, owner.qualified_kind)
 
 
-def summarize(view: View, predictions: Sequence[NodePrediction], scope: Scope) -> Impact:
+def summarize(predictions: Sequence[NodePrediction], scope: Scope) -> Impact:
     """The times of the nodes include the workloads of all namespaces."""
     by_workload = defaultdict[WorkloadName, list[NodePrediction]](list)
     for prediction in predictions:
@@ -148,7 +155,7 @@ def summarize(view: View, predictions: Sequence[NodePrediction], scope: Scope) -
     workloads = sorted(
         (_summarize_workload(name, own) for name, own in sorted(by_workload.items())), key=_rank
     )
-    nodes = [_summarize_node(view, prediction) for prediction in predictions]
+    nodes = [_summarize_node(prediction) for prediction in predictions]
     return Impact(
         without_unmoor=_total(
             [w.without_unmoor for w in workloads], {n.name: n.without_unmoor for n in nodes}, scope
@@ -169,12 +176,12 @@ def _summarize_workload(name: WorkloadName, nodes: Sequence[NodePrediction]) -> 
         namespace=name.namespace,
         name=name.name,
         ready=ready,
-        without_unmoor=_merge(name, ready, (node.without_unmoor for node in nodes)),
-        with_unmoor=_merge(name, ready, (node.with_unmoor for node in nodes)),
+        without_unmoor=merge_outcomes(name, ready, (node.without_unmoor for node in nodes)),
+        with_unmoor=merge_outcomes(name, ready, (node.with_unmoor for node in nodes)),
     )
 
 
-def _merge(name: WorkloadName, ready: int, drains: Iterable[DrainOutcome]) -> Outcome:
+def merge_outcomes(name: WorkloadName, ready: int, drains: Iterable[DrainOutcome]) -> Outcome:
     def count_fewest(drain: DrainOutcome) -> int:
         return min([ready, *(fate.ready_after for fate in drain.fates[name] if not fate.hold)])
 
@@ -201,23 +208,14 @@ def _rank(workload: WorkloadImpact) -> tuple[int, int, int]:
     return min(ranks), ranks[1], -workload.ready
 
 
-def _summarize_node(view: View, prediction: NodePrediction) -> NodeImpact:
+def _summarize_node(prediction: NodePrediction) -> NodeImpact:
     evicted = [fate.pod for own in prediction.with_unmoor.fates.values() for fate in own]
-    unreadable = [f"Pod {'/'.join(key)}" for key, _ in view.unreadable_pods_on(prediction.node)]
-
-    def measure(drain: DrainOutcome) -> NodeDrainTime:
-        held = [str(name) for name, own in sorted(drain.fates.items()) if any(f.hold for f in own)]
-        if held:
-            return NodeDrainTime(seconds=None, blocked_by=tuple(held))
-        gone_s = (fate.gone_s for own in drain.fates.values() for fate in own)
-        return NodeDrainTime(seconds=ceil(max(gone_s, default=0)))
-
     return NodeImpact(
         name=prediction.node,
-        pods=len(evicted) + len(unreadable),
+        pods=len(evicted),
         longest_grace_seconds=max((pod.grace_s for pod in evicted), default=0),
-        without_unmoor=measure(prediction.without_unmoor),
-        with_unmoor=measure(prediction.with_unmoor),
+        without_unmoor=prediction.without_unmoor.time,
+        with_unmoor=prediction.with_unmoor.time,
     )
 
 

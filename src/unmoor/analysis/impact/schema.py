@@ -121,6 +121,8 @@ class Scope(NamedTuple):
     limit_s: float | None = None
     stop_s: float | None = None
     """How long pods need to stop, if the user knows that."""
+    adds_nodes: bool = False
+    """Outside pools too, a node is added for the pods that have no room."""
     nodes_return: bool = True
     """Each node takes pods again before the next one is drained."""
     is_manual: bool = False

@@ -24,6 +24,7 @@ lazy from unmoor.app.drain.options import DrainCliOptions, resolve_selector
 lazy from unmoor.app.drain.session import DrainSession, MaintenanceSession
 lazy from unmoor.app.observability.logging import configure_logging
 lazy from unmoor.model.config.timing import Timing
+lazy from unmoor.reports.render import impact_text
 lazy from unmoor.runtime.clock import SystemClock
 
 EXEC_FLAGS = (
@@ -220,8 +221,8 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, surge: bool, **kwargs: Any) 
 
     A DURATION has units, as in 1h30m, 90s or 300ms; a bare integer means seconds.
 
-    --dry-run sends dry-run evictions to the API server; exit code 1 means that an eviction is
-    currently blocked.
+    --dry-run prints the prediction of `unmoor impact`, which ignores --deadline, and sends dry-run
+    evictions to the API server. Exit code 1 means that the drain would be refused or blocked.
     """
     options = DrainCliOptions(
         nodes=tuple(dict.fromkeys(parse_node_name(node) for node in nodes)), **kwargs
@@ -265,12 +266,19 @@ async def _dry_run(options: DrainCliOptions) -> bool:
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
         options = await resolve_selector(api, options)
-        results = await dry_run_all(api, options, clock.now())
+        results, impact = await dry_run_all(api, options, clock.now())
     for result in results:
         if options.output == "json":
             print_json(msgspec.to_builtins(result))
         else:
             _print_dry_run(result, options)
+    if results and options.output != "json":
+        forecast = impact_text.format_forecast(impact, has_unmoor=not options.ignore_floors)
+        terminal.echo_lines(("", *forecast))
+        if options.allow_pending:
+            terminal.echo("With --allow-pending, this assumes a new node for pods without room.")
+        if options.command is not None:
+            terminal.echo("The command, and the wait for each node and its workloads, add to that.")
     blocked = [result.node for result in results if not result.is_drainable]
     if blocked:
         raise Failure(f"evictions would be blocked on {', '.join(blocked)}; nothing was changed")

@@ -31,6 +31,7 @@ class ImpactOptions(NamedTuple):
     pod_namespaces: tuple[str, ...]
     limit_s: float | None
     stop_s: float | None
+    adds_nodes: bool
     fail_on: tuple[str, ...]
     shows_all: bool
     output: str
@@ -74,6 +75,15 @@ class ImpactOptions(NamedTuple):
     ),
 )
 @click.option(
+    "--add-nodes",
+    "adds_nodes",
+    is_flag=True,
+    help=(
+        "Assume that a node is added for pods without room, as by cluster-autoscaler or a node "
+        "group's upgrade. Karpenter's nodes need no flag."
+    ),
+)
+@click.option(
     "--fail-on",
     type=click.Choice(FAILURES),
     multiple=True,
@@ -105,7 +115,7 @@ def impact(source: SourceOptions, **kwargs: object) -> None:
         view = snapshot.store
         _check_namespaces(view, options.pod_namespaces)
         nodes, namespaces = _select_nodes(view, options), frozenset(options.pod_namespaces)
-        scope = Scope(nodes, namespaces, options.limit_s, options.stop_s)
+        scope = Scope(nodes, namespaces, options.limit_s, options.stop_s, options.adds_nodes)
         result = predict(view, snapshot.moment, scope, progress)
     is_installed = is_protecting(snapshot.installation, snapshot.moment.wall)
     lines = impact_text.format_impact(

@@ -1,55 +1,54 @@
-"""``unmoor drain --dry-run``: predicts a drain pod by pod, without writing.
+"""``unmoor drain --dry-run``: shows a drain pod by pod, without writing.
 
-Pods are classified by the same policy as in a real drain, then checked with a dry-run eviction,
-which also covers admission webhooks and RBAC. A dry run does not use up a PDB's allowed
-disruptions, so each result applies to that pod alone. As an exception, pods are reported as blocked
-if evicting them would exhaust a PDB permanently.
+The prediction is that of ``unmoor impact``. Each pod is also checked with a dry-run eviction, and
+with dry runs of the patches of its surge, which cover admission webhooks and RBAC.
 """
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterable
-from functools import partial
+from contextlib import suppress
 from http import HTTPStatus
-from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis import outage
+from unmoor.analysis.impact import predict
+from unmoor.analysis.impact.node_drain import PodFate
+from unmoor.analysis.impact.predict import NodePrediction
+from unmoor.analysis.impact.schema import Impact, Outcome, Scope
 from unmoor.analysis.maintenance import next_step
 from unmoor.analysis.room import RoomCheck
-from unmoor.app.drain import drain_warnings, local_data, surges
+from unmoor.app.drain import drain_warnings, local_data, room, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.app.drain.options import DrainCliOptions
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
-from unmoor.app.drain.room import read_cluster
 from unmoor.errors import Failure
+from unmoor.model import kinds
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import NODES, PDBS, PODS, STATEFUL_SETS, Resource, object_ref
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.drain import drain, pdb_deadlock
-from unmoor.policy.pod_moves import batches, decision, surge_eligibility
-from unmoor.policy.pod_moves.surge_start import awaits_pdb
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-    MoveContext,
-    VoluntaryDrain,
-)
-from unmoor.policy.rescheduling.prediction import may_deadlock
-from unmoor.policy.verdict import Method
+from unmoor.policy.drain import drain
+from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 from unmoor.runtime.tasks import gather_in_order
 
 MAX_CONCURRENT_EVICTIONS = 20
+_OPTIONAL_KINDS: tuple[Resource[Any], ...] = (
+    *room.OPTIONAL_KINDS,
+    *surges.KINDS,
+    *kinds.CUSTOM_OWNER_RESOURCES,
+    *(kinds.JOBS, kinds.NODE_POOLS, kinds.NODE_CLAIMS),
+)
 
 
 class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,18 +72,33 @@ class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     refusals: tuple[str, ...] = ()
     """Why the drain would not start, apart from its blocked pods."""
+    seconds: int | None = 0
+    """How long the drain takes, or None if it is blocked."""
+    workloads: dict[str, Outcome] = {}
+    """The workloads that it harms."""
 
     @property
     def is_drainable(self) -> bool:
-        """Whether it would start, and no pod's eviction is currently blocked."""
-        return not self.refusals and all(pod.action != "held" for pod in self.pods)
+        """Whether it would start and finish, and no pod's eviction is currently blocked."""
+        is_held = self.seconds is None or any(pod.action == "held" for pod in self.pods)
+        return not (self.refusals or is_held)
 
 
-async def dry_run_all(api: Api, options: DrainCliOptions, moment: Moment) -> list[NodeDryRun]:
+class DryRun(NamedTuple):
+    """``impact`` sums up the ``nodes``."""
+
+    nodes: list[NodeDryRun]
+    impact: Impact
+
+
+async def dry_run_all(api: Api, options: DrainCliOptions, moment: Moment) -> DryRun:
     """Predict the drain of each node that a run would take, and add why it would not start."""
     nodes, refusals = options.nodes, defaultdict[str, list[str]](list)
-    needs_cluster = options.command is not None or not options.allow_pending
-    view = await read_cluster(api) if needs_cluster else View.from_objects()
+    for name in nodes:
+        await get_node(api, name)
+    if not options.ignore_floors:
+        await surges.check_access(api, surges.WITHOUT_FLOORS)
+    view = await _read_cluster(api)
     if options.command is not None:
         run, records = options.to_run(), next_step.read_records(view)
         if isinstance(records, next_step.Stop):
@@ -94,54 +108,54 @@ async def dry_run_all(api: Api, options: DrainCliOptions, moment: Moment) -> lis
         if obstacle := next_step.find_obstacle(view, run, records, moment):
             refusals[nodes[0]].append("; ".join((obstacle.cause, *obstacle.remedies)))
     if not options.allow_pending:
-        room = RoomCheck(view)
+        check = RoomCheck(view)
         # With a command, each node returns before the next one starts. Otherwise none does.
         for drained in [nodes] if options.command is None else [(name,) for name in nodes]:
-            if lack := room.describe_lack_of_room(drained):
+            if lack := check.describe_lack_of_room(drained):
                 refusals[drained[0]].append(f"{lack}; {next_step.ROOM_REMEDY}")
-    surge, refused = not options.ignore_floors, options.refused
-    results = [await dry_run_drain(api, n, moment, surge=surge, refused=refused) for n in nodes]
-    return [replace(result, refusals=tuple(refusals[result.node])) for result in results]
+    scope = Scope(
+        nodes,
+        adds_nodes=options.allow_pending,
+        nodes_return=options.command is not None,
+        is_manual=True,
+    )
+    predictions = [*predict.predict_nodes(view, moment, scope)]
+    results = [await _dry_run_node(api, view, p, options, moment) for p in predictions]
+    return DryRun(
+        [replace(result, refusals=tuple(refusals[result.node])) for result in results],
+        predict.summarize(predictions, scope),
+    )
 
 
-async def dry_run_drain(
-    api: Api,
-    name: str,
-    moment: Moment,
-    *,
-    surge: bool = False,
-    refused: Collection[DrainWarning] = (),
+async def _read_cluster(api: Api) -> View:
+    objects: list[Any] = []
+    required: tuple[Resource[Any], ...] = (NODES, PODS, PDBS)
+    for resource in required:
+        objects += (await list_all(api, resource, Query()))[0]
+    for resource in dict.fromkeys(_OPTIONAL_KINDS):
+        with suppress(ApiError):
+            objects += (await list_all(api, resource, Query()))[0]
+    settings = Settings(surge=ALL, surges_on_every_node=True)
+    return View.from_objects(*objects, settings=settings).freeze()
+
+
+async def _dry_run_node(
+    api: Api, view: View, prediction: NodePrediction, options: DrainCliOptions, moment: Moment
 ) -> NodeDryRun:
-    """Predict the drain of one node. Raises Failure if it does not exist."""
+    name, keeps_floors = prediction.node, not options.ignore_floors
     node = await get_node(api, name)
-    on_node, broken = await list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
-    pdbs, _ = await list_all(api, PDBS, Query())
-    view = View.from_objects(node, *on_node, *pdbs)
-    if surge:
-        view = await _read_for_surges(api, pdbs)
-    moves = MoveContext(view, VoluntaryDrain(node, Method.DRAIN), moment)
+    _, broken = await list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
+    outcome = prediction.with_unmoor if keeps_floors else prediction.without_unmoor
+    fates = {fate.pod.uid: fate for own in outcome.fates.values() for fate in own}
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
-    evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
-    deadlocked = pdb_deadlock.find_deadlocked_pdbs(evicted, partial(drain.get_pdbs, view))
 
-    async def predict(pod: Pod) -> PodDryRun:
-        if pod in evicted and (reason := _describe_refusal(pod, moment, refused)):
-            return PodDryRun(pod="/".join(pod.key), action="held", reason=reason)
+    async def check(pod: Pod) -> PodDryRun:
         async with semaphore:
-            result = await _dry_run_pod(api, view, pod, moment)
-        stalled = [pdb for pdb in drain.get_consumed_pdbs(view, pod) if pdb in deadlocked]
-        if stalled and result.action == "evicted":
-            reason = str(pdb_deadlock.explain_deadlock(stalled[0]))
-            return PodDryRun(pod=result.pod, action="held", reason=reason)
-        if surge and result.action in {"evicted", "held"}:
-            result = _apply_move(moves, pod, result)
-        async with semaphore:
-            refusal = await surges.try_patches(api, view, pod, moment)
-        if refusal and surge_eligibility.has_fallback(view, pod):
-            return PodDryRun(pod=result.pod, action="evicted", reason=f"it cannot surge: {refusal}")
-        return PodDryRun(pod=result.pod, action="held", reason=refusal) if refusal else result
+            return await _dry_run_pod(
+                api, view, fates.get(pod.uid) or PodFate(pod), options, moment
+            )
 
-    predictions = await gather_in_order(predict(pod) for pod in view.pods_on(name))
+    results = await gather_in_order(check(pod) for pod in view.pods_on(name))
     unreadable = [
         PodDryRun(
             pod=f"{entry.ref.namespace}/{entry.ref.name}",
@@ -150,74 +164,23 @@ async def dry_run_drain(
         )
         for entry in broken
     ]
+    evicted = [pod for pod in view.pods_on(name) if pod.uid in fates]
     return NodeDryRun(
         node=name,
         is_cordoned=node.is_cordoned,
-        pods=(*predictions, *unreadable),
+        pods=(*results, *unreadable),
         notes=outage.get_drain_notes(node)
         + drain_warnings.list_node_warnings(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
-        + (() if surge else _describe_quorums(view, evicted))
-        + _describe_topology_risk(view, name)
         + await describe_lost_pods(api, evicted, moment)
         + await local_data.list_notes(api, node, evicted),
+        seconds=outcome.time.seconds,
+        workloads={
+            str(workload): predict.merge_outcomes(workload, ready, [outcome])
+            for workload, ready in prediction.ready.items()
+            if outcome.problems[workload]
+        },
     )
-
-
-async def _read_for_surges(api: Api, pdbs: Iterable[PodDisruptionBudget]) -> View:
-    await surges.check_access(api, surges.WITHOUT_FLOORS)
-    read: list[Resource[Any]] = [NODES, PODS, *surges.KINDS]
-    read += await surges.list_custom_owners(api)
-    listed = [(await list_all(api, kind, Query()))[0] for kind in read]
-    settings = Settings(surge=ALL, surges_on_every_node=True)
-    return View.from_objects(*pdbs, *chain.from_iterable(listed), settings=settings)
-
-
-def _describe_refusal(pod: Pod, moment: Moment, refused: Collection[DrainWarning]) -> str:
-    return "; ".join(
-        f"{drain_warnings.SINGLE_POD_MESSAGES[warning]}, which needs "
-        f"{drain_warnings.FLAGS[warning]}"
-        for warning in drain_warnings.get_warnings(pod, moment)
-        if warning in refused
-    )
-
-
-def _apply_move(ctx: MoveContext, pod: Pod, result: PodDryRun) -> PodDryRun:
-    view, move = ctx.view, decision.decide_before_drain(ctx, pod)
-    if move.action is MoveAction.KEEP:
-        return PodDryRun(pod=result.pod, action="held", reason=move.message)
-    if move.action is MoveAction.SURGE:
-        is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
-        if result.action == "held" and (not is_blocked or awaits_pdb(view, pod)):
-            return result
-        notes = ["evicted once its replacement is ready", *_describe_warnings(pod, ctx.moment)]
-        return PodDryRun(pod=result.pod, action="surged", reason=", ".join(notes))
-    notes = [result.reason]
-    if request := surge_eligibility.decide(view, pod):
-        notes.append(f"it cannot surge: {request.obstacle}")
-    if limit := batches.get_batch_size(view, pod):
-        notes.append(f"its workload moves {pluralize(limit, 'pod')} at a time")
-    return PodDryRun(pod=result.pod, action=result.action, reason="; ".join(notes))
-
-
-def _describe_quorums(view: View, evicted: Iterable[Pod]) -> tuple[str, ...]:
-    unprotected = (pod for pod in evicted if pod.is_ready and not drain.get_pdbs(view, pod))
-    members = Counter(pods.get_top_owner(view, pod) for pod in unprotected)
-    return tuple(
-        f"{count} pods of StatefulSet {name} would be evicted at once, which may cost it its "
-        "majority; omit --ignore-floors to move them one at a time"
-        for (kind, name), count in sorted(members.items())
-        if kind == STATEFUL_SETS.kind and count > 1
-    )
-
-
-def _describe_topology_risk(view: View, name: str) -> tuple[str, ...]:
-    note = (
-        "pods with topology spread or pod affinity may stay Pending while this node exists, and "
-        "their PDB would then stop the drain; a dry run cannot tell, so run "
-        f"`unmoor plan --delete node/{name}`"
-    )
-    return (note,) if may_deadlock(view, name) else ()
 
 
 async def get_node(api: Api, name: str) -> Node:
@@ -232,26 +195,52 @@ async def get_node(api: Api, name: str) -> Node:
     return msgspec.convert(body, Node, strict=False)
 
 
-async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDryRun:
-    name = f"{pod.namespace}/{pod.name}"
+async def _dry_run_pod(
+    api: Api, view: View, fate: PodFate, options: DrainCliOptions, moment: Moment
+) -> PodDryRun:
+    pod = fate.pod
+
+    def report(action: str, *reasons: str, separator: str = "; ") -> PodDryRun:
+        reason = separator.join(filter(None, reasons))
+        return PodDryRun(pod="/".join(pod.key), action=action, reason=reason)
+
     drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
     if not drain_class.is_evicted:
-        return PodDryRun(
-            pod=name,
-            action="awaited" if drain_class.counts else "stays",
-            reason=drain_class.description,
-        )
-    pdbs = drain.get_pdbs(view, pod)
-    problem = await _try_eviction(api, pod)
+        return report("awaited" if drain_class.counts else "stays", drain_class.description)
+    if missing_flags := _describe_refusal(pod, moment, options.refused):
+        return report("held", missing_flags)
+    pdbs, warnings = drain.get_pdbs(view, pod), _describe_warnings(pod, moment)
+    if rejection := _describe_rejection(view, fate, await _try_eviction(api, pod)):
+        return report("held", rejection, *warnings)
+    if not options.ignore_floors and (refusal := await surges.try_patches(api, view, pod, moment)):
+        if surge_eligibility.has_fallback(view, pod):
+            return report("evicted", f"it cannot surge: {refusal}")
+        return report("held", refusal)
+    if fate.hold:
+        return report("held", str(fate.hold), *warnings)
+    if fate.has_surged:
+        return report("surged", "evicted once its replacement is ready", *warnings, separator=", ")
+    return report("evicted", _describe_eviction(pod, pdbs, moment), fate.move.cause)
+
+
+def _describe_rejection(view: View, fate: PodFate, problem: ApiError | None) -> str:
+    """Return why the eviction is rejected now, unless that is for a PDB and the pod surges."""
     if problem is None:
-        return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs, moment))
+        return ""
+    pod, pdbs = fate.pod, drain.get_pdbs(view, fate.pod)
     is_from_pdb = len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS
-    if is_from_pdb and drain.is_blocked_by_pdbs(pod, pdbs):
-        reason = drain.describe_pdb_block(view, pod, pdbs)
-    else:
-        reason = f"rejected by the API server: {problem.message}"
-    return PodDryRun(
-        pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod, moment)))
+    if not (is_from_pdb and drain.is_blocked_by_pdbs(pod, pdbs)):
+        return f"rejected by the API server: {problem.message}"
+    is_surging = fate.has_surged or (fate.hold and not fate.is_held_by_pdb)
+    return "" if is_surging else drain.describe_pdb_block(view, pod, pdbs)
+
+
+def _describe_refusal(pod: Pod, moment: Moment, refused: Collection[DrainWarning]) -> str:
+    return "; ".join(
+        f"{drain_warnings.SINGLE_POD_MESSAGES[warning]}, which needs "
+        f"{drain_warnings.FLAGS[warning]}"
+        for warning in drain_warnings.get_warnings(pod, moment)
+        if warning in refused
     )
 
 

@@ -34,12 +34,22 @@ def format_impact(impact: Impact, *, is_installed: bool, shows_all: bool) -> Ite
     if shown:
         yield ""
         cases = {today.upper(): False, "WITH UNMOOR": True}
-        yield from format_workloads(shown, cases)
+        yield from _format_workloads(shown, cases)
     if hidden := [workload for workload in affected if workload not in shown]:
         yield ""
         yield from wrap("", _describe_hidden(hidden))
     yield ""
-    yield from format_times(impact, {today: before, "with unmoor": after})
+    yield from _format_times(impact, {today: before, "with unmoor": after})
+
+
+def format_forecast(impact: Impact, *, has_unmoor: bool) -> Iterator[str]:
+    """Yield one of the two cases, for the dry run of a drain."""
+    outcomes = zip(impact.workloads, impact.list_outcomes(has_unmoor=has_unmoor), strict=True)
+    if affected := [workload for workload, outcome in outcomes if outcome.problems]:
+        yield from _format_workloads(affected, {"FEWEST READY": has_unmoor})
+    yield from _format_times(
+        impact, {"": impact.with_unmoor if has_unmoor else impact.without_unmoor}
+    )
 
 
 def _list_problems(workload: WorkloadImpact) -> tuple[Problem, ...]:
@@ -59,7 +69,7 @@ def _describe_hidden(hidden: Sequence[WorkloadImpact]) -> str:
     )
 
 
-def format_workloads(workloads: Sequence[WorkloadImpact], cases: dict[str, bool]) -> Iterator[str]:
+def _format_workloads(workloads: Sequence[WorkloadImpact], cases: dict[str, bool]) -> Iterator[str]:
     """Yield the table. ``cases`` has the title of each column, and whether it is with unmoor."""
     rows = [(["WORKLOAD", *cases], ["CAUSE"])]
     for workload in workloads:
@@ -100,7 +110,7 @@ def _explain(outcomes: Sequence[Outcome]) -> Iterator[str]:
                 yield f"fix: {problem.remedy}"
 
 
-def format_times(impact: Impact, cases: dict[str, Totals]) -> Iterator[str]:
+def _format_times(impact: Impact, cases: dict[str, Totals]) -> Iterator[str]:
     """Yield the time of the drains. ``cases`` has the words that follow each figure."""
     nodes = impact.nodes
     subject = "the node" if len(nodes) == 1 else f"the {len(nodes):,} nodes one by one"

@@ -13,6 +13,7 @@ UNSAFE_WARNING = (
     "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "
     "unverified."
 )
+WITHOUT_POOLS = "No NodePool manages these nodes. To see what drains hurt, run `unmoor impact`."
 LARGE_COMMAND_NODES = 5
 LARGE_COMMAND_SHARE = 0.25
 """A command is large if it drains ``LARGE_COMMAND_NODES`` nodes and over this share of a pool."""
@@ -23,6 +24,8 @@ def list_cautions(plan: PlanDocument, limit: int | None = None) -> list[str]:
     messages = [plan.unsafe_cause] if plan.unsafe_cause else []
     if not plan.is_safe:
         messages.append(UNSAFE_WARNING)
+    if plan.controller in {"none", "cluster-autoscaler"}:
+        messages.append(WITHOUT_POOLS)
     if unpriced := plan.before.unpriced_nodes:
         messages.append(
             f"The price of {unpriced:,} of {pluralize(plan.before.nodes, 'node')} is unknown, so "
