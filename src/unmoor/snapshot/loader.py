@@ -14,7 +14,6 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.analysis.mistakes.config_maps import find_unread
 from unmoor.analysis.status.setup import list_leaders
 from unmoor.errors import Failure
 from unmoor.model import kinds, names
@@ -44,6 +43,7 @@ from unmoor.snapshot.conversion import adoption, karpenter_v1, node_classes, nod
 from unmoor.snapshot.instance_types import ClusterCatalog, PriceSource
 from unmoor.snapshot.sources import files
 from unmoor.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
+lazy from unmoor.analysis.mistakes.config_maps import find_unread
 
 AUTOSCALER = "cluster-autoscaler"
 DEFAULT_CLUSTER = "cluster"

@@ -33,9 +33,9 @@ def test_the_answer_comes_first_and_only_what_remains_has_a_remedy():
         "2 block a drain today, and 1 with unmoor.",
     ]
     rows = {line.split()[0]: index for index, line in enumerate(lines) if line}
-    assert rows["sts/monitoring/prometheus"] < rows["deploy/shop/cms"] < rows["sts/shop/cart"]
-    assert lines[rows["sts/shop/cart"] + 1].startswith("    fix: ")
-    assert not lines[rows["deploy/shop/cms"] + 1].startswith(" ")
+    assert rows["monitoring/prometheus"] < rows["shop/cms"] < rows["shop/cart"]
+    assert any(line.startswith("    fix: ") for line in lines[rows["shop/cart"] :][:3])
+    assert not lines[rows["shop/cms"] + 1].startswith(" ")
 
 
 def test_json_has_the_selected_nodes_and_namespaces():

@@ -106,24 +106,27 @@ def _check_availability(
         harm = Harm.DEGRADED
     else:
         return
-    yield harm, *_explain_loss(setting, workload, worst, len(losses), has_webhook=has_webhook)
+    cause = _describe_loss(workload, workload.count_serving(view), len(losses))
+    yield harm, *(_add_obstacle(setting, workload, worst, cause) if has_webhook else (cause, ""))
 
 
-def _explain_loss(
-    setting: DrainSetting, workload: Workload, fate: PodFate, lost: int, *, has_webhook: bool
-) -> tuple[str, str]:
-    view, pod = setting.view, fate.pod
-    ready = workload.count_serving(view)
+def _describe_loss(workload: Workload, ready: int, lost: int) -> str:
     if workload.desired == 1:
-        cause = "it has one replica"
-    elif ready == 1:
-        cause = "it has only one ready pod"
-    elif lost == 1:
-        cause = "its pod stops before the new one is ready"
-    else:
-        cause = f"{'all' if lost == ready else f'{lost} of'} its {ready} pods are on one node"
-    if not has_webhook:
-        return cause, ""
+        return "it has one replica"
+    if ready == 1:
+        return "it has only one ready pod"
+    if lost == 1:
+        return "its pod stops before the new one is ready"
+    if lost >= ready:
+        return "all its pods are on one node"
+    return f"{lost} of its {ready} pods are on one node"
+
+
+def _add_obstacle(
+    setting: DrainSetting, workload: Workload, fate: PodFate, cause: str
+) -> tuple[str, str]:
+    """Return the cause with the reason why the webhook does not prevent the loss, and a remedy."""
+    view, pod = setting.view, fate.pod
     if not is_covered(setting, pod):
         return (
             f"{cause}, and its node or namespace opts out of the webhook",
@@ -139,7 +142,7 @@ def _explain_loss(
         return cause, "give each pod its own claim, or use a ReadWriteMany volume"
     if workload.kind != kinds.DEPLOYMENTS.kind:
         remedy = "add a replica, or drain its node when it may be down"
-        return f"{cause}, and cannot surge", remedy
+        return f"{cause}, and a {workload.kind} cannot surge", remedy
     obstacle = surge_refusals.find_refusal(view, pod) or fate.move.cause or "it is annotated so"
     return f"{cause}, and cannot surge: {obstacle}", "add a replica, or let it surge"
 
@@ -148,13 +151,13 @@ def _check_work(view: View, pods: Sequence[Pod]) -> Iterator[_Finding]:
     pod, wait = pods[0], "drain its node after it has finished"
     if pod.is_bare:
         remedy = wait if pod.runs_to_completion else "run it in a Deployment, or delete it"
-        yield Harm.LOST, "no controller creates it again", remedy
+        yield Harm.LOST, "it is a bare pod, which no controller creates again", remedy
     elif isinstance(job := get_owner(view, pod), Job):
         failure = job_failure.describe_job_failure(view, pod, len(pods))
         if cause := failure or job_failure.describe_last_workers(view, job):
             yield Harm.LOST, cause, f"{wait}, or let its podFailurePolicy ignore DisruptionTarget"
         else:
-            yield Harm.RESTARTED, f"the work of {pluralize(len(pods), 'pod')} starts again", wait
+            yield Harm.RESTARTED, f"the Job loses the work of {pluralize(len(pods), 'pod')}", wait
     elif pod.runs_to_completion:
         yield Harm.LOST, "it runs to completion, so an eviction loses its work", wait
 

@@ -14,12 +14,14 @@ from unmoor.analysis.impact.controllers import Controllers, DrainSetting
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.message import Message
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain, drainers
+from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.drain.waits import Wait
-from unmoor.policy.pod_moves import client_waits, decision, patience, surge_start
+from unmoor.policy.pod_moves import availability, client_waits, decision, patience, surge_start
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 from unmoor.policy.webhook import answer, external_drain
@@ -30,6 +32,8 @@ IDLE_STEP_S = 1 * MINUTE
 MAX_IDLE_S = 6 * HOUR
 """A drain in which nothing happens for this long counts as blocked."""
 _EVICT = PodMove(MoveAction.EVICT)
+_READ_PREFIXES = ("unmoor.dev/", "karpenter.sh/")
+"""Other annotations often differ between replicas, and the table reads none of them."""
 
 
 class PodFate(NamedTuple):
@@ -76,10 +80,50 @@ def count_ready(view: View, pod: Pod) -> int:
     return workload_health.count_ready(view, owner.uid) if owner else int(pod.is_ready)
 
 
-def drain_group(setting: DrainSetting, pods: Sequence[Pod], *, has_webhook: bool) -> list[PodFate]:
-    """Return the fate of each pod. The projection is as before afterwards."""
-    with setting.view.temporarily():
-        return _GroupDrain(setting, pods, has_webhook=has_webhook).run()
+class GroupDrainer:
+    """Drains groups of pods. Equal replicas of a healthy workload are drained only once."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, list[PodFate]] = {}
+
+    def drain(self, setting: DrainSetting, pods: Sequence[Pod]) -> tuple[list[PodFate], ...]:
+        """Return the fates without and with the webhook. The projection is as before afterwards."""
+        keys = tuple(_identify(setting, pod) for pod in pods)
+        shared = (keys, setting.launch_s, is_covered(setting, pods[0])) if all(keys) else None
+        return tuple(self._drain(setting, pods, shared, has_webhook=has) for has in (False, True))
+
+    def _drain(
+        self, setting: DrainSetting, pods: Sequence[Pod], key: Hashable, *, has_webhook: bool
+    ) -> list[PodFate]:
+        if known := self._known.get((key, has_webhook)):
+            return [fate._replace(pod=pod) for fate, pod in zip(known, pods, strict=True)]
+        with setting.view.temporarily():
+            by_uid = {
+                f.pod.uid: f for f in _GroupDrain(setting, pods, has_webhook=has_webhook).run()
+            }
+        fates = [by_uid[pod.uid] for pod in pods]
+        # The message of any other decision names its pod, and so cannot be shared.
+        if key and all(f.hold is None and f.move.reason in {None, Reason.SURGING} for f in fates):
+            self._known[key, has_webhook] = [fate._replace(move=_EVICT) for fate in fates]
+        return fates
+
+
+def _identify(setting: DrainSetting, pod: Pod) -> Hashable:
+    """Return what tells the pod's drain from that of another replica, or None if anything may."""
+    view, owner, placement = setting.view, get_owner(setting.view, pod), setting.placements[pod.uid]
+    if not isinstance(owner, ReplicaSet) or placement.unplaced or pod_groups.get_gang(view, pod):
+        return None
+    drainer = drainers.find_drainer(view, setting.node)
+    if drainer is not Drainer.CORDON or not setting.successors.has_all_replicas(pod):
+        return None
+    return (
+        owner.uid,
+        availability.get_state(view, pod, owner.spec.min_ready_seconds, setting.moment),
+        placement._replace(node=""),
+        pod.grace_s,
+        *pod.metadata.labels.items(),
+        *(item for item in pod.metadata.annotations.items() if item[0].startswith(_READ_PREFIXES)),
+    )
 
 
 class _GroupDrain:

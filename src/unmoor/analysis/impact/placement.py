@@ -43,6 +43,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import pinned_pods
+from unmoor.policy.pods import is_stateful
 from unmoor.policy.workloads import pod_constraints
 
 _CORDONED = (FilterFailure(Constraint.UNSCHEDULABLE, "", ""),)
@@ -136,7 +137,11 @@ class Placer:
         cache = self._cache
         cache.set_cordoned({node.name} | (set() if self._scope.nodes_return else cache.cordoned))
         checked = [pod for pod in pods if self._is_checked(pod)]
-        constrained = (pod for pod in checked if pod_constraints.list_selectors(self._view, pod))
+        # A StatefulSet creates no pod beside the old one, but its affinity may await the others.
+        early = (
+            p for p in checked if not is_stateful(p) or pod_constraints.get_required_affinity(p)
+        )
+        constrained = (pod for pod in early if pod_constraints.list_selectors(self._view, pod))
         beside = {pod.uid: self._place_beside(node, pod) for pod in constrained}
         for pod in pods:
             cache.remove_pod(pod)
@@ -155,10 +160,10 @@ class Placer:
             cache.assume(node.name, cache.get_pod_info(pod))
         if self._scope.nodes_return:
             self._returned.add(node.name)
-        for uid, early in beside.items():
+        for uid, first in beside.items():
             final = placements[uid]
-            unplaced = final.unplaced or early.unplaced
-            placements[uid] = early._replace(after=final.after, node=final.node, unplaced=unplaced)
+            unplaced = final.unplaced or first.unplaced
+            placements[uid] = first._replace(after=final.after, node=final.node, unplaced=unplaced)
         return placements
 
     def _is_checked(self, pod: Pod) -> bool:

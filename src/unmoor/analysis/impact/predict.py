@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.impact import findings, node_drain, timing
 from unmoor.analysis.impact.controllers import DrainSetting, add_stand_in_nodes
-from unmoor.analysis.impact.node_drain import PodFate
+from unmoor.analysis.impact.node_drain import GroupDrainer, PodFate
 from unmoor.analysis.impact.placement import Placer
 from unmoor.analysis.impact.projection import DrainProjection
 from unmoor.analysis.impact.schema import (
@@ -82,7 +82,7 @@ def predict(
 def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePrediction]:
     source = view.freeze()
     projection, successors = DrainProjection(source), Successors(source, moment)
-    placer = Placer(source, scope)
+    placer, drainer = Placer(source, scope), GroupDrainer()
     timeouts = pods.get_stuck_timeouts(source)
     for node in filter(None, map(source.node, scope.nodes)):
         evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
@@ -100,7 +100,7 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
         with projection.temporarily():
             projection.write(setting.node)
             add_stand_in_nodes(setting)
-            prediction = _predict_node(setting, evicted)
+            prediction = _predict_node(drainer, setting, evicted)
         yield prediction
         for pod in evicted:
             if target := placements[pod.uid].node:
@@ -114,15 +114,17 @@ def _cordon(node: Node, scope: Scope) -> Node:
     return replace(with_meta(node, annotations=kept), spec=replace(node.spec, unschedulable=True))
 
 
-def _predict_node(setting: DrainSetting, evicted: Sequence[Pod]) -> NodePrediction:
+def _predict_node(
+    drainer: GroupDrainer, setting: DrainSetting, evicted: Sequence[Pod]
+) -> NodePrediction:
     view = setting.view
     owners = {pod.uid: _name_workload(view, pod) for pod in evicted}
-    groups = node_drain.group_pods(view, evicted)
+    drained = [drainer.drain(setting, group) for group in node_drain.group_pods(view, evicted)]
 
-    def drain(*, has_webhook: bool) -> DrainOutcome:
+    def sum_up(*, has_webhook: bool) -> DrainOutcome:
         fates = defaultdict[WorkloadName, list[PodFate]](list)
-        for group in groups:
-            for fate in node_drain.drain_group(setting, group, has_webhook=has_webhook):
+        for without, protected in drained:
+            for fate in protected if has_webhook else without:
                 fates[owners[fate.pod.uid]].append(fate)
         problems = {
             name: findings.list_problems(setting, own, has_webhook=has_webhook)
@@ -130,9 +132,10 @@ def _predict_node(setting: DrainSetting, evicted: Sequence[Pod]) -> NodePredicti
         }
         return DrainOutcome(fates, problems)
 
-    ready = {owners[pod.uid]: node_drain.count_ready(view, pod) for pod in evicted}
+    samples = {owners[pod.uid]: pod for pod in evicted}
+    ready = {name: node_drain.count_ready(view, pod) for name, pod in samples.items()}
     return NodePrediction(
-        setting.node.name, ready, drain(has_webhook=False), drain(has_webhook=True)
+        setting.node.name, ready, sum_up(has_webhook=False), sum_up(has_webhook=True)
     )
 
 

@@ -16,7 +16,6 @@ _LABELS = {
     Harm.DEGRADED: "",
     Harm.EMPTY_DIR: "emptyDir",
 }
-_SHORT_KINDS = {"Deployment": "deploy", "StatefulSet": "sts", "ReplicaSet": "rs"}
 
 
 def format_impact(impact: Impact, *, is_installed: bool, shows_all: bool) -> Iterator[str]:
@@ -74,8 +73,7 @@ def _format_workloads(workloads: Sequence[WorkloadImpact], cases: dict[str, bool
     rows = [(["WORKLOAD", *cases], ["CAUSE"])]
     for workload in workloads:
         outcomes = [workload.with_unmoor if c else workload.without_unmoor for c in cases.values()]
-        kind = _SHORT_KINDS.get(workload.kind, workload.kind.lower())
-        name = f"{kind}/{workload.namespace}/{workload.name}"
+        name = f"{workload.namespace}/{workload.name}"
         cells = [name, *(_format_outcome(workload, outcome) for outcome in outcomes)]
         rows.append((cells, [*_explain(outcomes)]))
     widths = [max(map(len, column)) for column in zip(*(cells for cells, _ in rows), strict=True)]
