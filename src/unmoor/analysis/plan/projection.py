@@ -427,7 +427,8 @@ class Projection(View):
 
     def bind(self, pod: Pod, node: str) -> None:
         """Bind a pending pod to a node and make it ready."""
-        if Successors(self, self.moment).get_failure(pod):
+        # A DaemonSet's pod is always expected to start, and asking would read every node.
+        if not pod.is_daemon_or_static and Successors(self, self.moment).get_failure(pod):
             self.moved_unready.add(pod.key)
             self._move(replace(pod, status=PodStatus()), node)
         else:

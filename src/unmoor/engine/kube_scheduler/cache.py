@@ -11,6 +11,7 @@ from itertools import compress
 from typing import Self
 
 from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.node_columns import NodeColumns
 from unmoor.engine.kube_scheduler.node_sets import NodeSet, NodeSets
 from unmoor.engine.kube_scheduler.pod_counts import PodCounts
 from unmoor.engine.kube_scheduler.score import to_sizes
@@ -122,6 +123,7 @@ class Cache:
 
     def _drop_indexes(self) -> None:
         self._node_sets: NodeSets[NodeInfo] | None = None
+        self._columns: NodeColumns[NodeInfo] | None = None
         self._values: dict[str, list[str | None]] = {}
         self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
         self._matching: dict[bytes, NodeSet] = {}
@@ -147,6 +149,13 @@ class Cache:
         if self._node_sets is None:
             self._node_sets = NodeSets(self.nodes.values())
         return self._node_sets
+
+    @property
+    def columns(self) -> NodeColumns[NodeInfo]:
+        """The arrays for scoring, which may still have removed nodes. It needs at least one."""
+        if self._columns is None:
+            self._columns = NodeColumns(self.nodes.values())
+        return self._columns
 
     def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
         """Return a cached PodInfo.
@@ -261,6 +270,8 @@ class Cache:
         self.nodes[node.name] = node
         if self._node_sets is not None:
             self._node_sets.update(node)
+        if self._columns is not None:
+            self._columns.update(node)
 
     def _has(self, pod: Pod) -> bool:
         node = self.nodes.get(pod.node_name)

@@ -6,6 +6,7 @@ class or term with the original until either changes them.
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from copy import copy
+from itertools import product
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.score import HARD_AFFINITY_WEIGHT
@@ -18,6 +19,8 @@ from unmoor.model.state.snapshot import View
 
 type _PodClass = tuple[str, bytes, bool]
 """Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
+type _IndexKey = tuple[str | None, tuple[str, str] | None]
+"""A namespace and a label with its value. None stands for any."""
 
 
 class _NodeCounts:
@@ -93,8 +96,8 @@ class PodCounts:
         self._node_pods: Mapping[str, tuple[Pod, ...]] = {}
         # The other attributes only grow, and copies share them.
         self._known: set[_PodClass] = set()
-        self._labels: dict[str | None, list[tuple[_PodClass, dict[str, str]]]] = {}
-        """The pod classes and their labels by namespace; the key None holds all of them."""
+        self._labels: dict[_IndexKey, list[tuple[_PodClass, dict[str, str]]]] = {}
+        """The pod classes with their labels."""
         self._selected: dict[Hashable, tuple[int, list[_PodClass]]] = {}
 
     @property
@@ -138,8 +141,8 @@ class PodCounts:
         pod_class = (pod.namespace, content_key(labels), is_terminating or pod.is_deleting)
         if pod_class not in self._known:
             self._known.add(pod_class)
-            for namespace in (pod.namespace, None):
-                self._labels.setdefault(namespace, []).append((pod_class, labels))
+            for key in product((pod.namespace, None), (None, *labels.items())):
+                self._labels.setdefault(key, []).append((pod_class, labels))
         self.by_class.add(pod_class, pods)
         for term in required_anti_affinity(pod, view):
             self.anti_affinity_terms.add(term, pods, 1)
@@ -161,7 +164,10 @@ class PodCounts:
         return counts
 
     def _select_classes(self, selector: PodSelector) -> list[_PodClass]:
-        content, entries = selector.content, self._labels.get(_single_namespace(selector), [])
+        # Equal selectors must read the same list, since ``seen`` is a position in it.
+        required = selector.selector.match_labels.items() if selector.selector else ()
+        key = _single_namespace(selector), min(required, default=None)
+        content, entries = selector.content, self._labels.get(key, [])
         seen, selected = self._selected.get(content, (0, []))
         for pod_class, labels in entries[seen:]:
             if selector.selects(pod_class[0], labels):

@@ -5,7 +5,6 @@ Only required constraints filter; preferences count in the score.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import compress
 
 import msgspec
 import numpy as np
@@ -17,6 +16,7 @@ from unmoor.engine.kube_scheduler.filter import (
     feasible_nodes,
     filter_all_nodes,
 )
+from unmoor.engine.kube_scheduler.node_columns import Positions
 from unmoor.engine.kube_scheduler.score import ScorePlugin, Scores
 from unmoor.engine.pods.affinity_terms import build_term
 from unmoor.engine.pods.pod_info import PodInfo, build_spread
@@ -98,14 +98,15 @@ def select_node(info: PodInfo, cache: Cache) -> str | None:
 def score_nodes(
     info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
 ) -> dict[ScorePlugin, Scores]:
-    """Return each plugin's unweighted scores for the nodes."""
+    """Return each plugin's unweighted scores for these nodes of the cache."""
     size = score.to_sizes(info.requests, cache.usage.incoming_requests(info.pod))
-    sizes = np.concatenate([node.sizes for node in nodes], axis=2)
+    positions = cache.columns.locate(nodes)
+    sizes = cache.columns.sizes.take(positions, axis=2)
     return score.score_resources(sizes, size, cache.scoring) | {
-        ScorePlugin.SPREAD: _score_topology_spread(info, nodes, cache),
-        ScorePlugin.POD_AFFINITY: _score_pod_affinity(info, nodes, cache),
+        ScorePlugin.SPREAD: _score_topology_spread(info, positions, cache),
+        ScorePlugin.POD_AFFINITY: _score_pod_affinity(info, positions, cache),
         ScorePlugin.NODE_AFFINITY: _score_node_affinity(info, nodes),
-        ScorePlugin.TAINTS: _score_taints(info, nodes),
+        ScorePlugin.TAINTS: _score_taints(info, positions, cache),
     }
 
 
@@ -136,7 +137,7 @@ def _format_pod_failure(failure: FilterFailure) -> str:
     return str(failure)
 
 
-def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> Scores:
+def _score_topology_spread(info: PodInfo, nodes: Positions, cache: Cache) -> Scores:
     pod = info.pod
     explicit = pod.spec.topology_spread_constraints
     spreads = [
@@ -147,17 +148,20 @@ def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cach
     # kube-scheduler ignores a node that lacks a topology key only for the pod's own constraints.
     # With the default constraints, such a node is still scored on the other keys.
     keys = {spread.key for spread in spreads if explicit}
-    is_scored = [keys <= node.labels.keys() for node in nodes] if spreads else []
-    scored, scores = [*compress(nodes, is_scored)], np.zeros(len(nodes))
-    if not scored:
+    is_scored, scores = np.full(len(nodes), bool(spreads)), np.zeros(len(nodes))
+    for key in keys:
+        is_scored &= cache.columns.get_label(key).by_node[nodes] > 0
+    if not len(scored := nodes[is_scored]):
         return scores
     raw = np.zeros(len(scored))
     for spread in spreads:
-        by_domain = count_pods_by_domain(info, spread, cache, keys)
-        domains = [node.labels.get(spread.key) for node in scored]
-        pods = np.array([-1 if d is None else by_domain.get(d, 0) for d in domains], dtype=float)
-        count = len(domains if spread.key == names.HOSTNAME else set(domains))
-        raw += np.where(pods >= 0, score.raw_spread_score(pods, spread.max_skew, count), 0.0)
+        label = cache.columns.get_label(spread.key)
+        domains, is_host = label.by_node[scored], spread.key == names.HOSTNAME
+        count = len(domains) if is_host else int(np.count_nonzero(np.bincount(domains)))
+        pods = label.to_array(count_pods_by_domain(info, spread, cache, keys))
+        by_domain = score.raw_spread_score(pods, spread.max_skew, count)
+        by_domain[0] = 0
+        raw += by_domain[domains]
     scores[is_scored] = score.normalize_spread(raw)
     return scores
 
@@ -188,7 +192,7 @@ def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
     return None if owner is None else owner.spec.selector
 
 
-def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> Scores:
+def _score_pod_affinity(info: PodInfo, nodes: Positions, cache: Cache) -> Scores:
     """Score the pod's preferred terms and the terms of bound pods that select it."""
     pod, affinity = info.pod, info.pod.spec.affinity
     pod_affinity = (affinity and affinity.pod_affinity) or PodAffinity()
@@ -208,13 +212,11 @@ def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) 
     for term, weights in cache.pods.scoring_terms.selecting(pod):
         for name, weight in weights.items():
             add_score(cache.nodes[name], term.key, weight)
-    if not domain_scores:
-        return np.zeros(len(nodes))
-    sums = [
-        sum(scores[node.labels[key]] for key, scores in domain_scores.items() if key in node.labels)
-        for node in nodes
-    ]
-    return score.normalize_min_max(np.array(sums, dtype=float))
+    sums = np.zeros(len(nodes))
+    for key, scores in domain_scores.items():
+        label = cache.columns.get_label(key)
+        sums += label.to_array(scores)[label.by_node[nodes]]
+    return score.normalize_min_max(sums) if domain_scores else sums
 
 
 def _score_node_affinity(info: PodInfo, nodes: Sequence[NodeInfo]) -> Scores:
@@ -236,15 +238,15 @@ def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
         return False
 
 
-def _score_taints(info: PodInfo, nodes: Sequence[NodeInfo]) -> Scores:
-    tolerations = info.pod.spec.tolerations
-    by_key: dict[bytes, int] = {}
-    for node in nodes:
-        if node.filter_key not in by_key:
-            taints, effects = node.state_node.taints, (taint.PREFER_NO_SCHEDULE,)
-            by_key[node.filter_key] = len(filters.filter_taints(tolerations, taints, effects))
-    counts = [by_key[node.filter_key] for node in nodes]
-    return score.normalize_reverse(np.array(counts, dtype=float))
+def _score_taints(info: PodInfo, nodes: Positions, cache: Cache) -> Scores:
+    tolerations, effects = info.pod.spec.tolerations, (taint.PREFER_NO_SCHEDULE,)
+    columns = cache.columns
+    numbers = columns.filter_keys.by_node[nodes]
+    counts = np.zeros(len(columns.filter_keys.numbers))
+    for number in np.bincount(numbers).nonzero()[0].tolist():
+        taints = columns.by_filter_key[number].state_node.taints
+        counts[number] = len(filters.filter_taints(tolerations, taints, effects)) if taints else 0
+    return score.normalize_reverse(counts[numbers])
 
 
 def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
