@@ -24,6 +24,7 @@ from tests.bench.harness import ROOT, BenchSize
 from tests.promise import drainers, simulated
 from tests.support import builders
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
 from unmoor.model.core.workload import Deployment, StatefulSet
 from unmoor.runtime.cache.store import Store
@@ -95,16 +96,27 @@ def test_a_busy_rollout_with_kills_reports_its_restarts_and_leaves_nothing_behin
 
 @pytest.mark.slow
 def test_a_stopped_rollout_names_the_pdb_that_blocks_its_nodes():
-    """The four pods of app-0 need 179 s to start, and its PDB lets them move one at a time."""
+    """The four pods of app-0 need 179 s to start, and its PDB lets Karpenter move one at a time."""
     scenario = rollout.build_scenario("good", seed=2, deployments=3, minutes=8)
 
-    for name in policies.DEFAULT_PAIR.runs:
-        run = rollout_replay.measure(name, scenario, rollout.DEFAULT_BUDGET)
+    run = rollout_replay.measure(policies.DEFAULT_PAIR.karpenter, scenario, rollout.DEFAULT_BUDGET)
 
-        blocking = run[unfinished.BLOCKING_PDBS]
-        assert not run["isFinished"]
-        assert 0 < len(blocking) <= run["driftedNodesAfter"]
-        assert {pdb for pdbs in blocking.values() for pdb in pdbs} == {"default/app-0"}
+    blocking = run[unfinished.BLOCKING_PDBS]
+    assert not run["isFinished"]
+    assert 0 < len(blocking) <= run["driftedNodesAfter"]
+    assert {pdb for pdbs in blocking.values() for pdb in pdbs} == {"default/app-0"}
+
+
+@pytest.mark.slow
+def test_a_replay_has_the_budget_of_its_case_and_a_forecast():
+    scenario = rollout.build_scenario("good-100", seed=1, deployments=3, minutes=0.5)
+
+    closed = rollout_replay.measure(policies.DEFAULT_PAIR.unmoor, scenario, "0")
+    large = rollout_replay.measure(policies.DEFAULT_PAIR.unmoor, scenario, "100%")
+
+    assert (closed["commands"], closed[rollout_replay.FORECAST]) == (0, None)
+    assert large["commands"] > 0
+    assert large[rollout_replay.FORECAST] > Settings().drift_bake_time_s
 
 
 def test_the_floor_is_that_of_the_rolling_update():
