@@ -76,11 +76,17 @@ def test_the_manual_verifies_what_the_workflow_signs():
     assert f"/{WORKFLOW}@refs/tags/v{__version__}\n" in manual
 
 
-@pytest.mark.parametrize("path", [WORKFLOW, "docs/adopt/install.md", "Containerfile"])
+@pytest.mark.parametrize("path", [WORKFLOW, "docs/disruption/webhook.md", "Containerfile"])
 def test_the_image_is_built_for_both_architectures(path):
     [command] = re.findall(r"docker (?:buildx )?build .*", (tree.ROOT / path).read_text())
 
     assert "--platform linux/amd64,linux/arm64 " in command
+
+
+def test_the_manual_builds_the_image_that_the_chart_runs():
+    page = (tree.ROOT / "docs/disruption/webhook.md").read_text()
+
+    assert f" -t REGISTRY/unmoor:{__version__} " in page
 
 
 @pytest.mark.e2e

@@ -571,7 +571,7 @@ def test_a_node_that_karpenter_cannot_initialize_for_an_extended_resource_is_not
 
 
 def test_the_template_of_the_guide_lets_its_pod_move():
-    guide = (Path(__file__).parents[3] / "docs/disruption/workloads.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/disruption/kept-nodes.md").read_text()
     template, deployment = yaml.safe_load_all(re.search(r"```yaml\n(.*?)```", guide, re.DOTALL)[1])
     claims = deployment["spec"]["template"]["spec"]["resourceClaims"]
     nvidia = device_class()

@@ -47,7 +47,7 @@ GENERAL_RULES = {
             "primary. Its node is not consolidated, and is replaced only after a switchover"
         ),
         "the leader's node is not consolidated",
-        page="disruption/workloads.md#leaders",
+        page="disruption/kept-nodes.md#leaders",
     ),
     "pdb-overlap": Rule(
         Severity.ERROR, "pods under several PDBs, which cannot be evicted", _DRAIN_HANGS
@@ -82,7 +82,7 @@ GENERAL_RULES = {
             "again after a drain"
         ),
         "its work is lost when one of these nodes is drained",
-        page="disruption/workloads.md#jobs",
+        page="disruption/kept-nodes.md#jobs",
     ),
     "restart-cost-invalid": Rule(
         Severity.WARNING,
@@ -190,7 +190,7 @@ GENERAL_RULES = {
         Severity.WARNING,
         "a Ready node on which the pods of several workloads are stuck or crash",
         "pods that are scheduled there do not start",
-        page="disruption/workloads.md#pods-that-would-not-come-back",
+        page="disruption/kept-nodes.md#nodes-that-cannot-start-pods",
     ),
     "node-cannot-attach-volumes": Rule(
         Severity.WARNING,
@@ -207,7 +207,7 @@ GENERAL_RULES = {
         Severity.WARNING,
         "a drifted, expired or unhealthy node that a local volume keeps without a deadline",
         "the node is not replaced until you act",
-        page="disruption/workloads.md#local-volumes",
+        page="disruption/kept-nodes.md#local-volumes",
     ),
     "local-volume-deadline": Rule(
         Severity.WARNING,
@@ -484,7 +484,7 @@ GENERAL_RULES = {
             "once for each"
         ),
         "a rollout drains one domain at a time, so the gang may restart once for each",
-        page="disruption/workloads.md#gangs",
+        page="disruption/kept-nodes.md#gangs",
     ),
     "topology-key-missing": Rule(
         Severity.WARNING,
@@ -787,7 +787,7 @@ ADOPTION_RULES = {
             "With `unmoor.maxWait: Never`, running work counts too"
         ),
         "these nodes are replaced late, or never",
-        page="disruption/workloads.md#devices",
+        page="disruption/kept-nodes.md#devices",
         needs_adoption=True,
     ),
     "adopt-limit-reached": Rule(
@@ -818,7 +818,7 @@ ADOPTION_RULES = {
         Severity.INFO,
         "running work that keeps a drifted node until it finishes or the wait ends",
         "drift waits for the pods",
-        page="disruption/workloads.md#jobs",
+        page="disruption/kept-nodes.md#jobs",
         needs_adoption=True,
     ),
     "adopt-surge-keeps-node": Rule(
@@ -835,7 +835,7 @@ ADOPTION_RULES = {
             "`IGNORE_DRA_REQUESTS` is false"
         ),
         "a pod that loses its device may stay Pending",
-        page="disruption/workloads.md#devices",
+        page="disruption/kept-nodes.md#devices",
     ),
     "adopt-larger-pods": Rule(
         Severity.INFO,

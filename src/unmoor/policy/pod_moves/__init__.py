@@ -28,5 +28,5 @@ calls the table in ``decision``, and candidates and plans call ``decision.decide
 | whether moved pods have come back | ``workload_recovery``, ``failed_workloads`` |
 | whether a drain still advances | ``stall`` |
 
-docs/disruption/workloads.md has these tables for users.
+docs/disruption/workloads.md describes this for users.
 """
