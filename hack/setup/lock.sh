@@ -1,24 +1,17 @@
 #!/usr/bin/env bash
 # Resolves the dependencies of pyproject.toml for every platform at once and writes
 # requirements/*.txt, each file with its hashes. The files contain no index URL, so pip uses the
-# configured index. Only this script needs uv.
+# configured index.
 #
 #   hack/setup/lock.sh                        PYTHON is the interpreter to use, default python3
 set -euo pipefail
 
-uv_version=0.14.1
-python=${PYTHON:-python3}
-venv=.cache/uv
-
-if [ "$("$venv/bin/uv" --version 2>/dev/null | cut -d' ' -f2)" != "$uv_version" ]; then
-  "$python" -m venv --clear "$venv"
-  "$venv/bin/pip" install --quiet "uv==$uv_version"
-fi
+uv=$(hack/setup/uv.sh)/uv
 
 compile() { # compile <output> <input> [option...]
   local output=$1
   shift
-  "$venv/bin/uv" pip compile --quiet --upgrade --universal --generate-hashes \
+  "$uv" pip compile --quiet --upgrade --universal --generate-hashes \
     --no-header --no-emit-index-url --no-emit-find-links "$@" --output-file "$output"
 }
 

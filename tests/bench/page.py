@@ -137,21 +137,23 @@ def _join(names: list[str]) -> str:
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-def render_readme(
-    published: dict[str, Any], comparisons: Iterable[tables.Comparison]
-) -> dict[str, str]:
-    """Return the README, and its picture if a real run has recorded the series for it."""
-    files, parts = {}, [headline.render_headline(published)]
-    bad = headline.find_rollouts(published).get("bad")
-    if series := bad and bad.record.get("series", {}).get("bad"):
-        files[READY_CHART] = ready_chart.render_chart(series)
-        theirs, ours = (ready_chart.describe_lowest(series, n) for n in policies.DEFAULT_PAIR.runs)
-        text = f"Ready pods fall to {theirs} under Karpenter, and to {ours} with unmoor"
-        parts.append(f"![{text}]({READY_CHART})")
-        parts.append("The chart shows the first bad-image run. A line ends when its run does.")
+def render_readme(published: dict[str, Any], comparisons: Iterable[tables.Comparison]) -> str:
+    parts = [headline.render_headline(published)]
     if losses := tables.describe_noticeable_losses(comparisons):
         parts.append(f"**Where Karpenter wins.** {losses}")
-    return files | {"README.md": replace_block(ROOT / "README.md", "\n\n".join(parts))}
+    return replace_block(ROOT / "README.md", "\n\n".join(parts))
+
+
+def render_ready_chart(published: dict[str, Any]) -> tuple[str, dict[str, str]]:
+    """Return the Markdown and the file of the picture, if a real run has recorded its series."""
+    bad = headline.find_rollouts(published).get("bad")
+    if not (series := bad and bad.record.get("series", {}).get("bad")):
+        return "", {}
+    theirs, ours = (ready_chart.describe_lowest(series, n) for n in policies.DEFAULT_PAIR.runs)
+    text = f"Ready pods fall to {theirs} under Karpenter, and to {ours} with unmoor"
+    caption = "The chart shows the first real run with a bad image. A line ends when its run does."
+    markdown = f"![{text}](../images/{Path(READY_CHART).name})\n\n{caption}"
+    return markdown, {READY_CHART: ready_chart.render_chart(series)}
 
 
 def render_pages(published: dict[str, Any]) -> dict[str, str]:
@@ -172,7 +174,9 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     def render_optional(name: str, render: Callable[[tables.Figures], str]) -> str:
         return render(figures[name]) if name in published else ""
 
+    picture, files = render_ready_chart(published)
     page = TEMPLATE.read_text().format(
+        ready_chart=picture,
         drains=render_optional(external_drains.NAME, tables.render_drains),
         drains_load=render_optional(external_drains.NAME, tables.describe_load),
         mixed=render_optional(mixed.NAME, tables.render_mixed),
@@ -195,7 +199,7 @@ def render_pages(published: dict[str, Any]) -> dict[str, str]:
     install = replace_block(ROOT / INSTALL, tables.render_sizing(figures["sizing"]))
     plain_days = tables.list_days(figures[day.NAME], generator.PROFILES)
     readme = render_readme(published, (real, *main, *plain_days, *rollouts))
-    return readme | {INSTALL: install, PAGE: re.sub(r"\n{3,}", "\n\n", page)}
+    return files | {"README.md": readme, INSTALL: install, PAGE: re.sub(r"\n{3,}", "\n\n", page)}
 
 
 def build_record(name: str, result: dict[str, Any], earlier: dict[str, Any]) -> dict[str, Any]:

@@ -48,7 +48,7 @@ def test_a_guide_that_installs_into_another_namespace_shows_how_to_uninstall():
     usual = find_helm_namespaces("docs/operate/uninstall.md", "uninstall")
 
     assert usual
-    for page in set(guides.list_pages()) - {"README.md"}:
+    for page in guides.list_pages():
         covered = usual | find_helm_namespaces(page, "uninstall")
         assert find_helm_namespaces(page, "install") <= covered, page
 

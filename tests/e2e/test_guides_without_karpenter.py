@@ -1,4 +1,4 @@
-"""Runs the blocks of the guides that need a simulated cluster, a signer or the package index."""
+"""Runs the blocks of the guides that need a simulated cluster or a signer."""
 
 import os
 import subprocess
@@ -9,10 +9,9 @@ from hack.docs import tutorial
 from tests.support import controlplane
 from tests.support.docs import guides
 from tests.tidy import tree
-from unmoor import __version__
 
 TIMEOUT_S = 1800
-"""Only detects a hang. One test both installs unmoor and runs the demo."""
+"""Only detects a hang."""
 
 pytestmark = pytest.mark.e2e
 
@@ -27,32 +26,6 @@ def test_the_tour_runs_and_prints_what_it_shows(tmp_path, monkeypatch):
     controlplane.binaries_or_skip()  # for kubectl
 
     assert tutorial.run_tutorial(tree.ROOT / guides.TOUR) == 17
-
-
-@pytest.mark.timeout(TIMEOUT_S)
-def test_readme_installs_a_command_that_protects_a_drain_outside_the_clone(tmp_path, capsys):
-    first, drain = guides.find_blocks("README.md", guides.INSTALLS, guides.DRAINS)
-    # HOME stays as it is, because pip's configuration is there.
-    commands = first.commands.replace("~/", f"{tmp_path}/").replace("$HOME", str(tmp_path))
-    *install, serve = commands.splitlines()
-    script = (
-        *install,
-        f"cd {tmp_path}",
-        f"{serve} --port 0 > sim.log &",
-        "while kill -0 $! && [ ! -s unmoor-sim.kubeconfig ]; do sleep 1; done",
-        drain.commands,
-        "kill $! && wait $!",
-        *("which unmoor", "unmoor version", "unmoor plan --sample", "unmoor demo"),
-    )
-    path = f"{controlplane.binaries_or_skip()}{os.pathsep}{os.environ['PATH']}"
-
-    run("\n".join(script), os.environ | {"PATH": path, "KUBECACHEDIR": str(tmp_path / "cache")})
-
-    printed, timeline = capsys.readouterr().out, (tmp_path / "sim.log").read_text()
-    assert "node/node-1 drained" in printed
-    assert timeline.index("is ready on node-2") < timeline.index("evicted default/web-")
-    assert f"    {tmp_path}/.venvs/unmoor/bin/unmoor\n" in printed
-    assert __version__ in printed
 
 
 def test_agent_credentials_authenticate_as_the_agent(tmp_path, capsys):

@@ -1,4 +1,4 @@
-"""Runs the commands of the README in bash, on the cluster of ``unmoor sim up --mode beside``."""
+"""Runs the README's commands on ``unmoor sim up --mode beside``, and those that it suggests."""
 
 import pytest
 
@@ -8,30 +8,25 @@ from tests.support.e2e.sim_up import start_sim
 
 pytestmark = pytest.mark.e2e
 
-PICK_NODE = """
-held=$(kubectl get pods -n shop -l app=checkout -o jsonpath='{.items[0].spec.nodeName}')
-node=$(kubectl get nodes -o name | grep -v "$held" | cut -d/ -f2)
+ADOPTION = """
+unmoor crds --mode beside | kubectl apply -f -
+unmoor run --mode beside --observe
+until kubectl get disruptions | grep Observed; do sleep 1; done
+unmoor history
+unmoor adopt nodepool/default
+unmoor run --mode beside
+unmoor report
+until kubectl get disruptions | grep Succeeded; do sleep 1; done
+unmoor release nodepool/default
 """
-WAITS = {
-    "unmoor history": "until kubectl get disruptions | grep Observed; do sleep 1; done",
-    "unmoor release": "until kubectl get disruptions | grep Succeeded; do sleep 1; done",
-}
-"""What a reader waits for before typing these commands."""
-
-
-def add_waits(block):
-    commands = block.commands
-    for command, wait in WAITS.items():
-        commands = commands.replace(command, f"{wait}\n{command}")
-    return block._replace(commands=commands)
 
 
 def test_readme_observes_adopts_saves_and_releases(tmp_path, capsys):
-    blocks = [guides.ShellBlock("", PICK_NODE), *guides.find_blocks("README.md", "")]
+    blocks = [*guides.find_blocks("README.md", ""), guides.ShellBlock("", ADOPTION)]
 
     with start_sim(tmp_path / "sim", "--mode=beside", "--speed=1") as cluster:
         [before] = cluster.get("nodepools")
-        run_in_bash(map(add_waits, blocks), tmp_path, tmp_path / "sim/kubeconfig")
+        run_in_bash(blocks, tmp_path, tmp_path / "sim/kubeconfig")
         [after] = cluster.get("nodepools")
         # The replaced Node stays for a minute or two, until its instance has terminated.
         nodes = [n for n in cluster.get("nodes") if "deletionTimestamp" not in n["metadata"]]
