@@ -9,7 +9,7 @@ from tests.support.policy.tables import (
     row,
     table,
 )
-from unmoor.model import names
+from unmoor.model import memo, names
 from unmoor.model.core.workload import DaemonSet
 from unmoor.policy.workloads.daemon_readiness import find_without_sandbox, list_unready_critical
 
@@ -43,6 +43,16 @@ def test_whether_a_replacement_waits_for_a_daemon_set(objects, options, expected
     unready = list_unready_critical(view, [view.node("a")], view.node("b"))
 
     assert [owner.name for owner in unready] == ["agent"] * expected
+
+
+def test_the_memo_of_the_daemon_sets_equals_a_fresh_result():
+    view, stale = build_view([host("a"), host("b"), DAEMON_SET, agent("a")], {}), []
+
+    with memo.recomputing(stale.append):
+        for _ in range(2):
+            assert list_unready_critical(view, [view.node("a")], view.node("b"))
+
+    assert not stale
 
 
 HOST_NETWORK = {"hostNetwork": True}

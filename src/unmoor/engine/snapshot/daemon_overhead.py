@@ -80,6 +80,18 @@ class DaemonSetInfo(msgspec.Struct, frozen=True):
         )
 
 
+DaemonSamples = tuple[tuple[DaemonSetInfo, tuple[Pod, ...]], ...]
+
+
+def list_missing_pods(samples: DaemonSamples, node: Node, present: Iterable[Pod]) -> Iterator[Pod]:
+    """Yield the pods of which a new node gets copies, in addition to those ``present``."""
+    covered = {uid for pod in present for uid in daemon_set_uids(pod)}
+    labels, taints = node.metadata.labels, node.spec.taints
+    for info, pods in samples:
+        if info.uid not in covered and matching_daemon_sets((info,), node.name, labels, taints):
+            yield from pods
+
+
 class DaemonSetTracker:
     """Tracks DaemonSets across views. Discard it after an exception."""
 
@@ -105,12 +117,7 @@ class DaemonSetTracker:
         self.all = tuple(info for info, _ in self.samples)
 
     def list_missing_pods(self, node: Node, present: Iterable[Pod]) -> Iterator[Pod]:
-        """Yield the pods of which a new node gets copies, in addition to those ``present``."""
-        covered = {uid for pod in present for uid in daemon_set_uids(pod)}
-        labels, taints = node.metadata.labels, node.spec.taints
-        for info, pods in self.samples:
-            if info.uid not in covered and matching_daemon_sets((info,), node.name, labels, taints):
-                yield from pods
+        return list_missing_pods(self.samples, node, present)
 
     def update(
         self, last: View, view: View, old_pods: Sequence[Pod], new_pods: Sequence[Pod]

@@ -7,7 +7,11 @@ Ready if its subnet has no addresses left, which only a pod on the pod network c
 
 from collections.abc import Iterable
 
-from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
+from unmoor.engine.snapshot.daemon_overhead import (
+    DaemonSamples,
+    DaemonSetTracker,
+    list_missing_pods,
+)
 from unmoor.model import names
 from unmoor.model.core.meta import OwnerReference, find_condition
 from unmoor.model.core.node import Node
@@ -60,7 +64,7 @@ def get_readiness(
     present = view.pods_on(replacement.name)
     expected = _get_owner_uids(present)
     if working.keys() - expected:
-        expected |= _get_owner_uids(_get_daemon_sets(view).list_missing_pods(replacement, present))
+        expected |= _get_owner_uids(list_missing_pods(_get_samples(view), replacement, present))
     ready = _get_owner_uids(pod for pod in present if pod.is_ready and not pod.is_deleting)
     return [(owner, uid in ready) for uid, owner in working.items() if uid in expected]
 
@@ -70,5 +74,5 @@ def _get_owner_uids(pods: Iterable[Pod]) -> set[str]:
 
 
 @memoize()
-def _get_daemon_sets(view: View) -> DaemonSetTracker:
-    return DaemonSetTracker(view)
+def _get_samples(view: View) -> DaemonSamples:
+    return DaemonSetTracker(view).samples
