@@ -7,6 +7,7 @@ from tests.support.sim.simulated_cluster import CONFIG_MAP, POOL, STANDALONE, wi
 from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem
 from unmoor.model import kinds, names
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.invariants import status
 from unmoor.sim.swarm.status import read_snapshot, summarize
@@ -93,3 +94,18 @@ async def test_a_false_alarm_is_caught(cluster):
     violated = await judge(cluster, 60, bugs)
 
     assert violated == {"none": set(), "alarm": {status.LISTS_NOTHING_ELSE}}
+
+
+@pytest.mark.parametrize(("max_unavailable", "is_healthy"), [(1, True), (0, False)])
+@with_cluster(STANDALONE)
+async def test_a_cordon_is_healthy_unless_a_pdb_blocks_its_drain(
+    cluster, max_unavailable, is_healthy
+):
+    await start(cluster)
+    cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=max_unavailable))
+    node = kinds.NODES.ref(cluster.pods()[0].node_name)
+
+    cluster.server.patch(node, {"spec": {"unschedulable": True}})
+
+    assert await judge(cluster, 30, {"none": lambda r: r}) == {"none": set()}
+    assert status.is_healthy(cluster.truth) is is_healthy

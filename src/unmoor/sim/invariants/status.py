@@ -20,6 +20,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_annotations,
     get_status,
     has_condition,
+    has_taint,
     is_active,
     is_deleting,
     name_of,
@@ -246,9 +247,19 @@ def is_healthy(truth: GroundTruth) -> bool:
         all(works(pod, "Ready") and not _has_restarted(pod) for pod in pods)
         and all(len(truth.pods_of(uid_of(o))) >= o["spec"].get("replicas", 1) for o in owners)
         and all(works(node, "Ready") and not _is_out_of_service(node) for node in truth.all("Node"))
+        and not any(_blocks_drain(truth, pod) for pod in pods)
         and all(works(c, "Initialized") and not _is_due(truth, c) for c in truth.all("NodeClaim"))
         and not any(_has_failed(truth, command) for command in truth.all("Disruption"))
     )
+
+
+def _blocks_drain(truth: GroundTruth, pod: JSON) -> bool:
+    """Return whether the pod's node is cordoned, and the Eviction API would refuse the pod."""
+    node = truth.get("Node", pod["spec"].get("nodeName", ""))
+    if not (node and (node["spec"].get("unschedulable") or has_taint(node, names.TO_BE_DELETED))):
+        return False
+    pdbs = [pdb for pdb in truth.all("PodDisruptionBudget") if pdb_selects(pdb, pod)]
+    return len(pdbs) > 1 or any(not get_status(pdb).get("disruptionsAllowed") for pdb in pdbs)
 
 
 def _has_restarted(pod: JSON) -> bool:
