@@ -40,7 +40,8 @@ async def test_the_record_of_a_manual_drain_is_not_shown_as_a_command(tmp_path):
     async with start_sim(tmp_path / "kubeconfig", "--mode=webhook", api_version=None) as cluster:
         ref = kinds.DISRUPTIONS.ref("drain-1")
         spec = {"method": "drain", "nodes": [], "summary": "node-1"}
-        await cluster.api.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+        kind = {"apiVersion": kinds.DISRUPTIONS.api_version, "kind": ref.kind}
+        await cluster.api.create(ref, {**kind, "metadata": {"name": ref.name}, "spec": spec})
         await cluster.api.patch(ref, {"status": {"phase": "Succeeded"}}, subresource="status")
         await cluster.api.patch(kinds.NODES.ref("node-1"), {"spec": {"unschedulable": True}})
         assert await cluster.stop() == 0
