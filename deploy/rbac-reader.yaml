@@ -1,5 +1,5 @@
-# List-only permissions for `unmoor status`, `plan`, `explain`, `check`, `report` and `dump`. The built-in role
-# "view" cannot read nodes. Grant it with:
+# List-only permissions for `unmoor impact`, `status`, `plan`, `explain`, `check`, `report` and `dump`.
+# The built-in role "view" cannot read nodes. Grant it with:
 #   kubectl create clusterrolebinding unmoor-reader --clusterrole unmoor-reader --user NAME
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
