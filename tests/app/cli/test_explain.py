@@ -174,7 +174,8 @@ async def test_read_only_commands_only_list_within_reader_role(tmp_path: Path) -
     async with loopback_cluster.serve_cluster(tmp_path) as cluster:
         await cluster.create_node("a")
 
-        for call in ("plan", "plan --delete node/a", "explain node/a", "check", "history", "dump"):
+        calls = ("plan", "plan --delete node/a", "explain node/a", "check", "history", "dump")
+        for call in (*calls, "impact"):
             await asyncio.to_thread(run, f"{call} --kubeconfig {cluster.kubeconfig}", None)
 
         assert {request.verb for request in cluster.requests} == {"list"}

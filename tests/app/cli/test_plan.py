@@ -50,7 +50,7 @@ def test_sample_flag_plans_the_bundled_dump_from_any_directory(tmp_path, monkeyp
 
 
 @pytest.mark.parametrize(
-    "command", ["plan", "explain node/a", "check", "history", "dump", "sim replay"]
+    "command", ["plan", "explain node/a", "check", "history", "dump", "sim replay", "impact"]
 )
 @pytest.mark.parametrize("flag", ["--from", "--kubeconfig", "--context"])
 def test_sample_flag_excludes_other_sources(command: str, flag: str) -> None:

@@ -28,6 +28,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
+from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.pod_moves import surge, surge_room
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.verdict import Method
@@ -45,6 +46,7 @@ class DrainSetting(NamedTuple):
     moment: Moment
     successors: Successors
     node: Node
+    drainer: Drainer | None
     placements: Mapping[str, Placement]
     launch_s: float
     scope: Scope

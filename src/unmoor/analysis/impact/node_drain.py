@@ -15,10 +15,11 @@ from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
+from unmoor.model.memo import memoize
 from unmoor.model.message import Message
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, drainers
+from unmoor.policy.drain import drain
 from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.drain.waits import Wait
 from unmoor.policy.pod_moves import availability, client_waits, decision, patience, surge_start
@@ -72,6 +73,7 @@ def _list_links(view: View, pod: Pod) -> Iterator[Hashable]:
         yield gang
 
 
+@memoize(key=lambda pod: (pod.metadata.controller or pod).uid)
 def count_ready(view: View, pod: Pod) -> int:
     """Count the ready pods of the pod's workload or Job."""
     if workload := workload_health.get_workload(view, pod):
@@ -89,7 +91,8 @@ class GroupDrainer:
     def drain(self, setting: DrainSetting, pods: Sequence[Pod]) -> tuple[list[PodFate], ...]:
         """Return the fates without and with the webhook. The projection is as before afterwards."""
         keys = tuple(_identify(setting, pod) for pod in pods)
-        shared = (keys, setting.launch_s, is_covered(setting, pods[0])) if all(keys) else None
+        is_shared = all(keys) and setting.drainer is Drainer.CORDON
+        shared = (keys, setting.launch_s) if is_shared else None
         return tuple(self._drain(setting, pods, shared, has_webhook=has) for has in (False, True))
 
     def _drain(
@@ -113,8 +116,7 @@ def _identify(setting: DrainSetting, pod: Pod) -> Hashable:
     view, owner, placement = setting.view, get_owner(setting.view, pod), setting.placements[pod.uid]
     if not isinstance(owner, ReplicaSet) or placement.unplaced or pod_groups.get_gang(view, pod):
         return None
-    drainer = drainers.find_drainer(view, setting.node)
-    if drainer is not Drainer.CORDON or not setting.successors.has_all_replicas(pod):
+    if not setting.successors.has_all_replicas(pod):
         return None
     return (
         owner.uid,
@@ -245,7 +247,7 @@ def is_covered(setting: DrainSetting, pod: Pod) -> bool:
         return True
     namespace = setting.view.get(kinds.NAMESPACES, pod.namespace)
     is_left_out = namespace and namespace.metadata.labels.get(names.WEBHOOK) == names.FALSE
-    return not is_left_out and drainers.find_drainer(setting.view, setting.node) is not None
+    return not is_left_out and setting.drainer is not None
 
 
 def _is_held_by_pdb(view: View, pod: Pod) -> bool:

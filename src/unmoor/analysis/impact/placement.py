@@ -19,6 +19,7 @@ from unmoor.analysis import room
 from unmoor.analysis.impact.schema import Scope
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
 from unmoor.engine import limits
+from unmoor.engine.binpacking.equivalence_classes import is_predicted_alike
 from unmoor.engine.kube_scheduler import score
 from unmoor.engine.kube_scheduler.cache import Cache, NodeInfo, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import filter_all_nodes, iter_feasible_nodes
@@ -30,7 +31,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
 )
 from unmoor.engine.pods.affinity_terms import build_term
 from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint, required_anti_affinity
-from unmoor.engine.pods.replacement import describe_pinned_node
+from unmoor.engine.pods.replacement import describe_pinned_node, is_same_for_replicas
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.scheduling import filters
 from unmoor.model import names, resources
@@ -43,7 +44,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pod_moves import pinned_pods
-from unmoor.policy.pods import is_stateful
+from unmoor.policy.pods import has_ephemeral_volume, is_stateful
 from unmoor.policy.workloads import pod_constraints
 
 _CORDONED = (FilterFailure(Constraint.UNSCHEDULABLE, "", ""),)
@@ -80,10 +81,26 @@ class _CordoningCache(Cache):
         super().__init__(view)
         self.cordoned: set[str] = set()
         self._cordoned_set: NodeSet = 0
+        self._infos: dict[str, PodInfo] = {}
+        self._replicas: dict[str, tuple[Pod, PodInfo]] = {}
 
     def set_cordoned(self, node_names: set[str]) -> None:
         self.cordoned = node_names
         self._cordoned_set = self.node_sets.select(self.nodes[name] for name in node_names)
+
+    @override
+    def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
+        """Equal replicas share the prediction of their successor."""
+        owner = pod.metadata.controller
+        if owner is None or has_ephemeral_volume(pod) or not is_same_for_replicas(self.view, pod):
+            return super().get_pod_info(pod, relaxation)
+        if pod.uid not in self._infos:
+            known = self._replicas.get(owner.uid)
+            if known is None or not is_predicted_alike(known[0], pod):
+                known = self._replicas[owner.uid] = pod, super().get_pod_info(pod, relaxation)
+            info = known[1]
+            self._infos[pod.uid] = replace(info, pod=replace(info.pod, metadata=pod.metadata))
+        return self._infos[pod.uid]
 
     @override
     def matching_nodes(self, info: PodInfo) -> NodeSet:

@@ -30,6 +30,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.drain import drainers
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.workloads import workload_health
 
@@ -86,13 +87,14 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
     timeouts = pods.get_stuck_timeouts(source)
     for node in filter(None, map(source.node, scope.nodes)):
         evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
-        placements = placer.place(node, evicted)
+        placements, cordoned = placer.place(node, evicted), _cordon(node, scope)
         setting = DrainSetting(
             view=projection,
             source=source,
             moment=moment,
             successors=successors,
-            node=_cordon(node, scope),
+            node=cordoned,
+            drainer=drainers.find_drainer(projection, cordoned),
             placements=placements,
             launch_s=timing.estimate_launch_s(source, node),
             scope=scope,
@@ -133,7 +135,7 @@ def _predict_node(
         return DrainOutcome(fates, problems)
 
     samples = {owners[pod.uid]: pod for pod in evicted}
-    ready = {name: node_drain.count_ready(view, pod) for name, pod in samples.items()}
+    ready = {name: node_drain.count_ready(setting.source, pod) for name, pod in samples.items()}
     return NodePrediction(
         setting.node.name, ready, sum_up(has_webhook=False), sum_up(has_webhook=True)
     )

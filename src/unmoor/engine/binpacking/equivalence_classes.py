@@ -164,7 +164,7 @@ class EquivalenceClasses:
         """Predict the pod's replacement, unless that is known from an equal replica."""
         owner = pod.metadata.controller
         known = self._replicas.get(owner.uid) if owner else None
-        if known and pod.spec.node_name and _is_predicted_alike(known[0], pod):
+        if known and pod.spec.node_name and is_predicted_alike(known[0], pod):
             return known[1]
         replacement = predict_replacement(self.view, pod)
         self._samples.setdefault(class_id := self._intern(replacement), replacement)
@@ -253,7 +253,7 @@ class EquivalenceClasses:
         return self.signatures.for_node(state_node, self.view)
 
 
-def _is_predicted_alike(replica: Pod, other: Pod) -> bool:
+def is_predicted_alike(replica: Pod, other: Pod) -> bool:
     is_equal = _GET_CONTENT(replica) == _GET_CONTENT(other)
     return is_equal and get_admission_evidence(replica) == get_admission_evidence(other)
 

@@ -95,10 +95,14 @@ def _find_in(
     key = spread.topology_key
     if (own := node.metadata.labels.get(key)) is None or view.is_in_shifted_zone(node.name):
         return None
+    since = surge.get_since(released).replace(microsecond=0)
+    owner_uid = surge.get_replica_set_uid(view, released)
+    new_pods = (pod for pod in view.pods_owned_by(owner_uid) if pod.created_at >= since)
+    if all(_get_domain(view, pod, key) in {own, None} for pod in new_pods):
+        return None  # The count visits every pod of the cluster.
     domains = _count_domains(view, build_spread_selector(released, spread), key)
     left = domains.count_possible(own)
-    since = surge.get_since(released).replace(microsecond=0)
-    newest = domains.newest.get(surge.get_replica_set_uid(view, released), {})
+    newest = domains.newest.get(owner_uid, {})
     crowded = (pod for domain, pod in newest.items() if domains.staying[domain] > left + 1)
     if (successor := next((pod for pod in crowded if pod.created_at >= since), None)) is None:
         return None
