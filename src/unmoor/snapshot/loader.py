@@ -124,10 +124,8 @@ def assemble(
     found: Inventory, prices: PriceSource, cluster_name: str = "", mode: str = ""
 ) -> ClusterSnapshot:
     """Build the snapshot without changing ``found``. Raises Failure if ``mode`` does not fit."""
-    found.progress(f"indexing {len(found):,} objects")
     skipped_before = len(found.skipped)
-    moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
-    completeness.report_inconsistencies(found)
+    moment = _begin_assembly(found)
     controller = _detect_autoscaler(found)
     store = _build_store(found, cluster_name, prices.commitments)
     _add_events(found, store)
@@ -187,9 +185,7 @@ def assemble_without_prices(found: Inventory) -> ClusterSnapshot:
 
     It has no instance types, and no devices, whose selectors would need the CEL library.
     """
-    found.progress(f"indexing {len(found):,} objects")
-    moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
-    completeness.report_inconsistencies(found)
+    moment = _begin_assembly(found)
     store = _build_store(found, "", None, has_devices=False)
     for obj in (*found.sorted(kinds.NODE_POOLS), *found.sorted(kinds.NODE_CLAIMS)):
         adoption.overwrite(store, obj)
@@ -210,6 +206,13 @@ def assemble_without_prices(found: Inventory) -> ClusterSnapshot:
         installation=found.installation,
         is_one_namespace=bool(namespace_warning),
     )
+
+
+def _begin_assembly(found: Inventory) -> Moment:
+    """Report what is inconsistent in the input, and return its time."""
+    found.progress(f"indexing {len(found):,} objects")
+    completeness.report_inconsistencies(found)
+    return Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
 
 
 def _add_standard_labels(store: Store) -> None:
