@@ -109,7 +109,7 @@ USER_KEYS = (
     ),
     _surge_default(
         names.SURGE_BY_DEFAULT,
-        "`true`, which `unmoor adopt` sets, lets Deployments that can spare no pod surge.",
+        "`true`, which `unmoor adopt` sets, lets pods surge that their Deployments cannot spare.",
     ),
     _surge_default(
         names.SURGE_SINGLE_REPLICAS,

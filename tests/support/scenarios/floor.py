@@ -11,8 +11,11 @@ WEB = kinds.DEPLOYMENTS.ref("web", "default")
 
 
 def add_workload(cluster, replicas, kind=kinds.DEPLOYMENTS, name="web", pod=None, **spec):
+    """``container`` has further fields of the container, and the rest goes to the spec."""
     template = fixtures.pod_template(name, {START_SECONDS: "20"}, **pod or {})
-    template["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "50m"}}
+    template["spec"]["containers"][0] |= {"resources": {"requests": {"cpu": "50m"}}} | spec.pop(
+        "container", {}
+    )
     cluster.create(fixtures.workload(kind, name, "default", template, replicas=replicas, **spec))
 
 

@@ -39,9 +39,8 @@ def adopt(**kwargs: Any) -> None:
     GitOps tool owns the pool. --all skips static pools and the built-in pools of EKS Auto Mode.
     `unmoor release` undoes the handover.
 
-    A newly adopted pool also gets the annotation unmoor.dev/surge-by-default. A Deployment whose
-    rolling update keeps all its replicas then starts each new pod before the old one is evicted,
-    which also passes a PDB such as minAvailable: 1. The output lists those Deployments and the
-    risks.
+    A newly adopted pool also gets the annotation unmoor.dev/surge-by-default. A Deployment that
+    cannot spare a pod then starts the new one first, which also passes a PDB such as
+    minAvailable: 1. The output lists the Deployments that depend on that, and the risks.
     """
     run_handover("adopt", HandoverOptions(**kwargs))

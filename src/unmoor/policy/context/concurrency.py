@@ -21,6 +21,7 @@ from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
@@ -29,7 +30,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import displaced_pods
 from unmoor.policy.drain import drain
 from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import stall, workload_recovery
+from unmoor.policy.drift.unready import is_on_current_template
+from unmoor.policy.pod_moves import stall, surge_eligibility, workload_recovery
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.schedules.rounds import allows_concurrency
@@ -136,16 +138,18 @@ def may_share_workloads(view: View, pool: NodePool) -> bool:
 def _could_deadlock(view: View, pod: Pod) -> bool:
     """Return whether the pod's eviction may use up its PDB until the whole drain has ended."""
     is_constrained = bool(pod_constraints.list_selectors(view, pod))
-    return is_constrained or pod.is_unmanaged or tolerates_cordon(pod)
+    return is_constrained or pod.is_bare or tolerates_cordon(pod)
 
 
 def is_pdb_in_use(view: View, candidate: Candidate, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     """Return whether an exhausted PDB only waits for pods that another command has evicted.
 
-    A command that has started then keeps the node, and its evictions wait for the same PDB.
+    A command that has started then keeps the node, and its evictions wait for the same PDB. In a
+    rollout, one may also start if the pod can surge meanwhile.
     """
     own = candidate.node.disruption
-    if not (own and may_share_workloads(view, candidate.node_pool)):
+    may_queue = own or _surges_in_rollout(view, pod)
+    if not (may_queue and may_share_workloads(view, candidate.node_pool)):
         return False
     if pdb.needs_all_pods or _could_deadlock(view, pod):
         return False
@@ -157,6 +161,25 @@ def is_pdb_in_use(view: View, candidate: Candidate, pod: Pod, pdb: PodDisruption
         for workload in workload_recovery.find_unrecovered(view, command.moved)
         for member in view.pods_owned_by(workload.owner.uid)[:1]
     )
+
+
+def _is_drifted(view: View, node_name: str) -> bool:
+    node = view.node(node_name)
+    claim = view.node_claim_for_node(node) if node else None
+    return claim is not None and claim.has(CLAIM_DRIFTED)
+
+
+def _surges_in_rollout(view: View, pod: Pod) -> bool:
+    """Return whether the pod need not wait for those that other commands are moving."""
+    return _is_drifted(view, pod.node_name) and (
+        surge_eligibility.will_surge(view, pod) or surge_eligibility.may_surge_optionally(view, pod)
+    )
+
+
+@memoize()
+def _runs_on_new_template(view: View, owner_uid: str, pool: str) -> bool:
+    ready = (pod for pod in view.pods_owned_by(owner_uid) if is_serving(view, pod))
+    return any(is_on_current_template(view, pod, pool) for pod in ready)
 
 
 class CommandLocks:
@@ -241,7 +264,7 @@ class CommandLocks:
                     yield command, cause
                 elif (
                     kind == "Owner"
-                    and (risk := self._find_risk(command, name, node))
+                    and (risk := self._find_risk(command, name, pod, node))
                     and (pod.is_ready or not rollout.is_bad_node(view, node))
                 ):
                     yield command, f"{cause}, {risk}"
@@ -251,22 +274,26 @@ class CommandLocks:
             if is_selected or any(any(pods.select(selector)) for selector in own):
                 yield command, f"whose pods share a hard topology constraint with pod {pod_name}"
 
-    def _find_risk(self, command: Disruption, owner_uid: str, node: Node) -> str:
+    def _find_risk(self, command: Disruption, owner_uid: str, pod: Pod, node: Node) -> str:
         """Say why the owner cannot spare its pods on this node while the command moves others."""
         view, key = self._view, (command.name, owner_uid)
         ready = (p for p in view.pods_owned_by(owner_uid) if is_serving(view, p))
-        hosts = (view.node(pod.node_name) for pod in ready if pod.node_name != node.name)
+        hosts = (view.node(p.node_name) for p in ready if p.node_name != node.name)
         # Otherwise the last replica could wait for the other command until its timeout.
         staying = (h for h in hosts if h and not h.is_deleting)
-        if not any(host.disruption in {"", node.disruption} for host in staying):
+        has_other = any(host.disruption in {"", node.disruption} for host in staying)
+        if not (has_other or _surges_in_rollout(view, pod)):
             return "and no other replica would stay ready"
         if node.disruption:
             return ""  # The other command may have begun to evict since this one was proposed.
+        pool = node.node_pool_name
+        if _is_drifted(view, node.name) and _runs_on_new_template(view, owner_uid, pool):
+            return ""  # An earlier command has shown that its new pods start.
         if key not in self._unproven:
             owners = [owner for owner in command.moved if owner.uid == owner_uid]
             new = (p for p in view.pods_owned_by(owner_uid) if p.created_at >= command.created_at)
             is_short = bool(workload_recovery.find_unrecovered(view, owners))
-            self._unproven[key] = is_short and not any(pod.is_ready for pod in new)
+            self._unproven[key] = is_short and not any(p.is_ready for p in new)
         return "and none of its new pods is ready yet" if self._unproven[key] else ""
 
 

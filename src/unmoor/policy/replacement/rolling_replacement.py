@@ -407,7 +407,7 @@ def _sort_candidates(
     leaders: LeaderOrder,
 ) -> list[Candidate]:
     """Put the nodes of a template that halted a rollout first, then those of the current domain,
-    then those that waited longest, unless they would wait for each other's pods.
+    then the most urgent ones, unless they would wait for each other's pods.
 
     A node whose pods block its drain comes after the others, since it may hold the budget for its
     whole ``terminationGracePeriod``. So do the nodes of a gang or of a failed surge, which make a
@@ -426,12 +426,6 @@ def _sort_candidates(
         created_at = candidate.node_claim.metadata.creation_timestamp
         return bool(since and created_at and created_at >= since)
 
-    def is_slow_canary(candidate: Candidate) -> bool:
-        # The whole pool waits for the canary, whose bake time begins when its pods have stopped.
-        state = ctx.rollouts.get(candidate.node_pool.name) if spec.method is Method.DRIFT else None
-        is_canary = state is not None and state.stage is rollout.Stage.CANARY
-        return is_canary and any(pod.grace_s > SLOW_STOP_S for pod in candidate.pods)
-
     tiers = {
         c.node.name: (
             not is_bad(c),
@@ -442,17 +436,36 @@ def _sort_candidates(
             leaders.get_rank(c.node.name) if _can_wait(ctx, spec, c) else (False, 0.0),
             not c.node.is_waiting,
             bool(gangs.list_linked_nodes(ctx, c)),
-            is_slow_canary(c),
+            _is_canary(ctx, spec, c) and any(pod.grace_s > SLOW_STOP_S for pod in c.pods),
         )
         for c in unsorted
     }
-    ordered = sorted(
-        unsorted, key=lambda c: (tiers[c.node.name], get_sort_key(c.node, c.node_claim, spec))
-    )
+    ordered = sorted(_sort_by_urgency(ctx, spec, unsorted), key=lambda c: tiers[c.node.name])
     if spec.is_serial or _has_deadlines(ctx, spec):
         return ordered
     groups = groupby(ordered, key=lambda c: tiers[c.node.name])
     return [candidate for _, tier in groups for candidate in wave_order.spread(ctx, tier)]
+
+
+def _sort_by_urgency(
+    ctx: DisruptionContext, spec: RollingMethod, candidates: Sequence[Candidate]
+) -> list[Candidate]:
+    """A rollout takes a fast node as its canary, and then the nodes of its slowest workloads."""
+    drifted = candidates if spec.method is Method.DRIFT else ()
+    moves_s = wave_order.estimate_slow_moves_s(ctx.view, drifted)
+
+    def get_key(c: Candidate) -> tuple[float, tuple[float, float, str]]:
+        move_s = moves_s.get(c.node.name, 0.0)
+        rank = move_s if _is_canary(ctx, spec, c) else -move_s
+        return rank, get_sort_key(c.node, c.node_claim, spec)
+
+    return sorted(candidates, key=get_key)
+
+
+def _is_canary(ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate) -> bool:
+    """The whole pool waits for the canary, whose bake time begins when its pods have moved."""
+    state = ctx.rollouts.get(candidate.node_pool.name) if spec.method is Method.DRIFT else None
+    return state is not None and state.stage is rollout.Stage.CANARY
 
 
 def _has_deadlines(ctx: DisruptionContext, spec: RollingMethod) -> bool:

@@ -2,19 +2,48 @@
 
 A PDB or a rolling update limits a workload across all nodes, so its pods would wait for each other
 while their nodes hold the budget. ``wave_queues`` leaves out those that would wait too long.
+
+The nodes of the slowest workloads come first, since a rollout would otherwise end with their queues
+alone, while most of its budget is idle.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from math import ceil
 
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import MINUTE
+from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.schedules.durations import Limit, count_limited
+from unmoor.policy.pods import is_stateful
+from unmoor.policy.schedules.durations import Limit, count_limited, find_ranking_limit, group_ready
 from unmoor.policy.types import MAX_BATCH_NODES, Candidate
+from unmoor.policy.workloads.workload_health.start_time import measure_start_s
 
 MAX_COMPARED = 20
 """Each node is chosen from this many of those that have waited longest."""
+MIN_SLOW_MOVE_S = 2 * MINUTE
+"""A shorter move takes no longer than the replacement of a usual node."""
+MIN_START_S = 15.0
+"""Stateless pods that start faster move in a few short batches."""
+
+
+def estimate_slow_moves_s(view: View, candidates: Iterable[Candidate]) -> dict[str, float]:
+    """Return by node name how long its slowest workload needs to leave all of these nodes."""
+    moves_s = defaultdict[str, float](float)
+    for workload, pods in group_ready(view, (p for c in candidates for p in c.pods)).items():
+        if not _may_be_slow(view, pods[0]):
+            continue  # Most workloads end here, which matters since every pass sorts the nodes.
+        move_s = find_ranking_limit(view, workload, pods).estimate_moves_s(len(pods))
+        for pod in pods if move_s > MIN_SLOW_MOVE_S else ():
+            moves_s[pod.node_name] = max(moves_s[pod.node_name], move_s)
+    return moves_s
+
+
+def _may_be_slow(view: View, pod: Pod) -> bool:
+    has_startup_probe = any(container.startup_probe for container in pod.spec.containers)
+    return has_startup_probe or is_stateful(pod) or measure_start_s(view, pod) >= MIN_START_S
 
 
 def spread(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> Iterator[Candidate]:

@@ -24,7 +24,7 @@ from unmoor.policy.pod_moves import availability, surge_eligibility
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.schedules import durations, pace
-from unmoor.policy.schedules.durations import Limit
+from unmoor.policy.schedules.durations import USUAL_STOP_S, Limit
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import FORCING_METHODS, Ends, Hold, Method, Reason
 from unmoor.policy.workloads import pod_groups
@@ -33,8 +33,6 @@ from unmoor.policy.workloads.workload_health import Workload, get_workload
 SOON_S = 5 * MINUTE
 """It is well above the time of a launch, so the next replacement is ready before the queue ends."""
 SLOW_WORKLOAD_S = 10 * MINUTE
-USUAL_STOP_S = 30
-"""Few pods use a longer grace period in full, so only a deadline is checked against all of it."""
 
 
 class _Queue(NamedTuple):

@@ -14,7 +14,8 @@ A repack fills that list with ``order_workloads``. Pods that could run on cheap 
 spot, would take expensive capacity that was launched for others, and small pods would fragment it.
 So the workloads that need the most expensive capacity go first, and among equals the largest.
 Without a repack, a rollout that drains several nodes at once orders its workloads by price alone,
-unless one of them is a gang.
+unless one of them is a gang. In a rollout, a pod waits only for as long as that does not prolong
+the command; see ``critical_path``.
 
 Once a PDB has refused evictions, they are retried node by node, so that nodes are emptied in turn.
 
@@ -57,6 +58,7 @@ from unmoor.policy.pod_moves.availability import Availability
 from unmoor.policy.pod_moves.batches import get_batch_size
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext
 from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
+from unmoor.policy.rescheduling.critical_path import CriticalPath
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
     get_pod_size,
@@ -217,7 +219,12 @@ def apply_eviction_order(
     moving = (o for o in remaining.list_moving_owners() if not _is_stuck(view, command, o, moment))
     priority_owner = next(moving, None)
     group = inf if priority_owner is None else priority_owner.batch
-    due = [pod for pod in plan.to_evict if remaining.get_group(pod) <= group]
+    waiting = {pod.uid: pod for pod in plan.to_evict if remaining.get_group(pod) > group}
+    if priority_owner and waiting and command.spec.method != Method.CONSOLIDATION:
+        path, awaited = view.get_cache(command, CriticalPath), (priority_owner, *moving)
+        for pod in path.select(view, remaining, awaited, waiting.values()):
+            del waiting[pod.uid]
+    due = [pod for pod in plan.to_evict if pod.uid not in waiting]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
     is_kept = _make_kept_check(view, command, moment)
     is_awaited = partial(_is_awaited, view, is_kept, moment)

@@ -62,6 +62,7 @@ class RemainingPods:
         self._pods: dict[tuple[int, float], dict[Key, Pod]] = {}
         self._moving: set[str] = set()
         self._recreated_sizes: dict[str, float] = {}
+        self._progress: dict[str, tuple[int, int]] = {}
 
     def get_size(self, pod: Pod) -> int:
         return get_pod_size(pod, self._requests)
@@ -75,6 +76,10 @@ class RemainingPods:
     def list_moving_owners(self) -> Iterator[EvictionPriority]:
         """Yield the workloads in ``status.evictFirst`` whose pods are not all elsewhere yet."""
         return (owner for uid, owner in self._priorities.items() if uid in self._moving)
+
+    def get_progress(self, owner_uid: str) -> tuple[int, int]:
+        """Return how many of the owner's pods have yet to move, and how many others are unready."""
+        return self._progress.get(owner_uid, (0, 0))
 
     def get_recreated_size(self, group: float) -> float:
         """Return the size of the largest StatefulSet pod that is about to be recreated, or 0."""
@@ -126,6 +131,9 @@ class RemainingPods:
         return has_changed
 
     def _update_owner(self, view: View, uid: str) -> None:
+        live = [p for p in view.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]
+        others = [pod for pod in live if pod.node_name not in self._node_names]
+        self._progress[uid] = len(live) - len(others), sum(not pod.is_ready for pod in others)
         self._moving.discard(uid)
         if uid in self._priorities and self._is_moving(view, self._priorities[uid]):
             self._moving.add(uid)

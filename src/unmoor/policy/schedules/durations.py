@@ -28,11 +28,14 @@ from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.schedules.rounds import LAUNCH_S
 from unmoor.policy.types import Candidate
 from unmoor.policy.workloads import deployments, workload_health
+from unmoor.policy.workloads.workload_health.start_time import IMAGE_PULL_S
 
 POD_START_S = 10
 """The least time that is assumed from a pod's termination until its replacement is ready."""
 NODE_DELETE_S = 2
 """Assumed time from the end of a drain until the node is gone."""
+USUAL_STOP_S = 30
+"""Few pods use a longer grace period in full, so only a deadline is checked against all of it."""
 MAX_SAMPLED_ROUNDS = 20
 """The length of a round is the mean of at most this many, spread over the pool."""
 
@@ -86,6 +89,20 @@ def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
         return None
     limit = build_limit(view, pod, workload, size + surging)
     return limit._replace(is_from_pdb=size in allowed and not surging, surging=surging)
+
+
+def find_ranking_limit(
+    view: View, workload: workload_health.Workload, pods: Sequence[Pod], starting: int = 0
+) -> Limit:
+    """Return the limit by which workloads are compared. Pods without one are a single batch.
+
+    Running pods may have started long ago or from a warm cache, and a slow workload that is ranked
+    too low ends a rollout alone. So a start counts as halfway between the usual and the longest.
+    """
+    limit = find_limit(view, pods[0], starting) or build_limit(view, pods[0], workload, len(pods))
+    start = workload_health.get_start_time(view, pods[0])
+    doubt_s = max(start.limit_s - IMAGE_PULL_S - start.usual_s, 0)
+    return limit.cap_stop(USUAL_STOP_S)._replace(start_s=limit.start_s + doubt_s / 2)
 
 
 def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:
