@@ -437,11 +437,11 @@ spec:
         object.spec == oldObject.spec &&
         object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
         object.metadata.?generateName.orValue('') == oldObject.metadata.?generateName.orValue('')
-    - message: "unmoor may change only the annotations ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict']"
+    - message: "unmoor may change only the annotations ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'unmoor.dev/surge-kept-out', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict']"
       expression: >-
-        variables.newAnnotations.all(key, key in ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict'] ||
+        variables.newAnnotations.all(key, key in ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'unmoor.dev/surge-kept-out', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict'] ||
           (key in variables.oldAnnotations && variables.oldAnnotations[key] == variables.newAnnotations[key])) &&
-        variables.oldAnnotations.all(key, key in ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict'] || key in variables.newAnnotations)
+        variables.oldAnnotations.all(key, key in ['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'unmoor.dev/surge-kept-out', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict'] || key in variables.newAnnotations)
     - message: "unmoor may change only the labels ['pod-template-hash', 'unmoor.dev/surging']"
       expression: >-
         variables.newLabels.all(key, key in ['pod-template-hash', 'unmoor.dev/surging'] ||
