@@ -81,6 +81,14 @@ async def test_a_refusal_looks_like_that_of_an_exhausted_pdb(tmp_path):
     }
 
 
+async def test_the_api_server_keeps_no_connection_to_a_replica_that_may_stop(tmp_path):
+    async with (
+        serve(LoopbackCluster(tmp_path)) as (session, address, _),
+        session.post(f"http://{address}{handler.PATH}", data=CHECK) as response,
+    ):
+        assert response.headers["Connection"] == "close"
+
+
 async def chunked_body():
     for _ in range(2):
         yield b" " * handler.MAX_BODY_BYTES

@@ -33,11 +33,16 @@ def _build_handler(
     async def handle(request: web.Request) -> web.Response:
         body = await _read_body(request)
         try:
-            return web.Response(body=await review(body), content_type=_JSON)
+            response = web.Response(body=await review(body), content_type=_JSON)
         except InvalidReview as error:
             raise web.HTTPBadRequest(text=f"{error}\n") from None
         except Unreachable as error:
             raise web.HTTPServiceUnavailable(text=f"{error}\n") from None
+        if request.path == PATH:
+            # An open connection would still bring reviews to a replica that has left its Service.
+            # If it stopped during one, the API server would admit that eviction.
+            response.force_close()
+        return response
 
     return handle
 
