@@ -161,7 +161,9 @@ def _animate(name: str, scenes: Sequence[Scene]) -> Iterator[str]:
 def _draw_labels(title: str, frames: Sequence[Frame], top: int) -> Iterator[str]:
     down = sum(any(not count_ready(frame, name) for frame in frames) for name in WORKLOADS)
     yield _draw_text(16, top + 24, title, "title")
-    yield _draw_text(170, top + 24, f"{down} of {len(WORKLOADS)} down, done in {len(frames) - 1} s")
+    yield _draw_text(
+        170, top + 24, f"{down} of {len(WORKLOADS)} go down; moved in {len(frames) - 1} s"
+    )
     for label, x in (COLUMN_X | {"ready": STATUS_X}).items():
         yield _draw_text(x, top + 54, label, "dim")
     for row, name in enumerate(WORKLOADS):
