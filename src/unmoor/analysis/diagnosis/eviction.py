@@ -31,7 +31,7 @@ from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_pro
 from unmoor.policy.holds import held_drains
 from unmoor.policy.modes.modes import STANDALONE, get_mode
 from unmoor.policy.pod_moves import decision, surge, surge_eligibility, surge_failure
-from unmoor.policy.pod_moves.batches import get_batch_size
+from unmoor.policy.pod_moves.batches import count_optional_surges, get_batch_size
 from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.pod_moves.types import (
     MoveAction,
@@ -168,6 +168,8 @@ def list_floor_gates(view: View, pod: Pod) -> Iterator[GateCheck]:
         f"{floor.workload} keeps {kept} of its {floor.replicas} pods available, and they {how} "
         f"up to {batch} at a time"
     )
+    if more := count_optional_surges(view, pod):
+        message += f", while up to {more} more may surge"
     yield GateCheck("floor", GateResult.INFO, message)
 
 
