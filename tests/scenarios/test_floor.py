@@ -275,6 +275,7 @@ async def test_a_scale_up_does_not_lower_the_floor_when_moves_fail(cluster):
     cluster.add_pool(disruption={"consolidateAfter": "Never"})
     cluster.add_node("old")
     add_workload(cluster, 8)
+    cluster.annotate(WEB, {names.SURGE: "false"})  # All pods would have moved before the failure.
     await cluster.until(lambda: cluster.count_ready() == 8)
     cluster.set_conditions(kinds.NODE_CLAIMS.ref("old"), "Drifted")
     await cluster.start(**LONG_DRAINS)
@@ -337,7 +338,7 @@ async def count_fewest_reachable(cluster, is_done):
     ("replicas", "options", "fewest"),
     [
         (1, {"strategy": STOPS_FIRST}, 1),
-        (2, {"strategy": STOPS_FIRST}, 1),
+        (2, {"strategy": {"rollingUpdate": {"maxUnavailable": 1, "maxSurge": 0}}}, 1),
         (3, {}, 3),
         (4, {"pod": apart(names.HOSTNAME)}, 3),
         (8, {}, 6),

@@ -150,6 +150,13 @@ LATE = web([unready(f"web-{i}", 11 * MINUTE) for i in (6, 7, 8)], surging(since_
     row("a crash", "undo_surge", AT_FLOOR, surging(since_s=70), crashing("web-8", 70)),
     row("a first error", BEHIND_SURGES, ONE_IS_BACK, crashing("web-8", 30)),
     row("a late pod", "undo_surge", LATE),
+    row("a new PDB forbids evictions", "undo_surge", AT_FLOOR, pdb(min_available=100)),
+    row(
+        "its eviction is still refused",
+        "undo_surge",
+        web(surging(since_s=11 * MINUTE), replica("web-8", 600)),
+        seen=seen(QueryKind.EVICTION, "web-0", problem="TOO_MANY_REQUESTS"),
+    ),
     row(
         "the canary's halt is recorded first",
         BEHIND_SURGES,

@@ -167,7 +167,10 @@ def may_surge_optionally(view: View, pod: Pod) -> bool:
     A required spread that counts the released pod would end less even, which no time is worth.
     """
     deployment = get_deployment(view, pod)
-    if deployment is None or pod.is_released or not _can_take_turns(view, pod, deployment):
+    if deployment is None or pod.is_released or not _can_spare_pod(deployment):
+        return False
+    pdbs = drain.get_pdbs(view, pod)
+    if len(pdbs) > 1 or not all(_allows_eviction(pdb, deployment.spec.desired) for pdb in pdbs):
         return False
     if not is_possible(view) or view.identity.awaits_surge_kinds:
         return False
@@ -182,11 +185,15 @@ def may_surge_optionally(view: View, pod: Pod) -> bool:
 
 
 def is_optional(view: View, released: Pod) -> bool:
-    """Return whether the pod could have moved without its surge, only later."""
+    """Return whether the pod's surge only saves time. A PDB may have come to hold it since."""
     deployment = get_deployment(view, released)
-    if deployment is None or not _can_take_turns(view, released, deployment):
+    if deployment is None or not _can_spare_pod(deployment):
         return False
-    if released.has_surge_target or is_requested(view, released):
+    if (
+        released.has_surge_target
+        or is_requested(view, released)
+        or _has_pdb_to_pass(view, released)
+    ):
         return False
     own = surge.find_adopter(view, released)
     revisions = view.replica_sets_owned_by(deployment.uid)
@@ -194,12 +201,8 @@ def is_optional(view: View, released: Pod) -> bool:
     return not (others and is_stalled(view, deployment, others))
 
 
-def _can_take_turns(view: View, pod: Pod, deployment: Deployment) -> bool:
-    """Return whether the Deployment's strategy and its PDB both let it spare a pod."""
-    replicas, pdbs = deployment.spec.desired, drain.get_pdbs(view, pod)
-    if replicas <= 1 or not deployment.spec.max_unavailable or len(pdbs) > 1:
-        return False
-    return all(_allows_eviction(pdb, replicas) for pdb in pdbs)
+def _can_spare_pod(deployment: Deployment) -> bool:
+    return deployment.spec.desired > 1 and deployment.spec.max_unavailable > 0
 
 
 def is_ruled_out(view: View, released: Pod) -> bool:

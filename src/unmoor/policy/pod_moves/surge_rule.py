@@ -161,10 +161,12 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
 
 
 def _is_futile(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether an optional surge is refused, has no room, fails or is late."""
+    """Return whether an optional surge is refused, has no room, fails, is late or frees no pod."""
     view, moment = ctx.view, ctx.moment
+    if not surge_eligibility.may_fall_back(view, pod):
+        return True  # A PDB forbids its eviction.
     if surge.is_replaced(view, pod):
-        return False
+        return surge_failure.find_failure(view, pod, moment) is not None
     is_refused = any(map(surge.has_refused_pod, surge.list_replica_sets(view, pod)))
     if is_refused or surge_room.lacks_room(view, pod, moment):
         return True
