@@ -15,7 +15,9 @@ from tests.support.policy.tables import (
     edit,
     flatten,
     named,
+    released,
     replica,
+    revision,
     row,
     spreading,
     stateful_set,
@@ -68,6 +70,7 @@ def describe(outcome):
     return " ".join((str(outcome.fewest_ready), *(problem.harm for problem in outcome.problems)))
 
 
+SLOW_SET = edit(revision(1, "web"), spec={"minReadySeconds": 2**30})
 NO_ROOM = host("b", is_cordoned=True)
 IN_POOL = [node("a"), node("b", is_cordoned=True)]
 FULL_POOL = edit(node_pool(), spec={"limits": {"cpu": "1"}})
@@ -100,6 +103,10 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
         edit(pdb(), status={"expectedPods": 2}),
     ),
     row("new pods crash", ("0 down", "1 blocked"), deployment(2), replica(), crashing()),
+    row("a surge is under way", ("0 down", "1"), deployment(), released(), unready()),
+    row(
+        "it is never available", ("0 down", "1 blocked"), web("a", minReadySeconds=2**30), SLOW_SET
+    ),
     row("row 4", ("0 down pending", "0 down pending"), members("aa", PINNED)),
     row("row 5", ("0 down pending", "0 down pending"), web("a"), NO_ROOM),
     row(

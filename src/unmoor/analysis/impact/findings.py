@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from unmoor.analysis.impact.controllers import DrainSetting
-from unmoor.analysis.impact.node_drain import PodFate, is_covered
+from unmoor.analysis.impact.node_drain import PodFate, get_workload, is_covered
 from unmoor.analysis.impact.placement import Room
 from unmoor.analysis.impact.schema import Harm, Problem
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
@@ -97,7 +97,7 @@ def _check_availability(
     losses = [fate for fate in evicted if workload_health.is_serving(view, fate.pod)]
     if (worst := min(losses, key=lambda fate: fate.ready_after, default=None)) is None:
         return
-    workload = workload_health.get_workload(view, worst.pod)
+    workload = get_workload(view, worst.pod)
     if workload is None or worst.pod.runs_to_completion or worst.has_surged:
         return
     if worst.ready_after < max(workload.majority, 1):

@@ -23,6 +23,7 @@ from unmoor.policy.drain import drain
 from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.drain.waits import Wait
 from unmoor.policy.pod_moves import availability, client_waits, decision, patience, surge_start
+from unmoor.policy.pod_moves.floor import get_workload_floor
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
 from unmoor.policy.webhook import answer, external_drain
@@ -30,8 +31,8 @@ from unmoor.policy.workloads import deployments, pod_groups, workload_health
 from unmoor.policy.workloads.workload_health import Workload
 
 IDLE_STEP_S = 1 * MINUTE
-MAX_IDLE_S = 6 * HOUR
-"""A drain in which nothing happens for this long counts as blocked."""
+MAX_WAIT_S = 24 * HOUR
+"""A drain that evicts no pod for this long counts as blocked."""
 _EVICT = PodMove(MoveAction.EVICT)
 _READ_PREFIXES = ("unmoor.dev/", "karpenter.sh/")
 """Other annotations often differ between replicas, and the table reads none of them."""
@@ -73,11 +74,17 @@ def _list_links(view: View, pod: Pod) -> Iterator[Hashable]:
         yield gang
 
 
+def get_workload(view: View, pod: Pod) -> Workload | None:
+    """Return the pod's workload, even if a drain that is under way has released the pod."""
+    floor = get_workload_floor(view, pod) if pod.is_released else None
+    return floor.workload if floor else workload_health.get_workload(view, pod)
+
+
 @memoize(key=lambda pod: (pod.metadata.controller or pod).uid)
 def count_ready(view: View, pod: Pod) -> int:
     """Count the ready pods of the pod's workload or Job."""
-    if workload := workload_health.get_workload(view, pod):
-        return workload.count_serving(view)
+    if workload := get_workload(view, pod):
+        return workload.count_serving(view) + int(pod.is_released and pod.is_ready)
     owner = pod.metadata.controller
     return workload_health.count_ready(view, owner.uid) if owner else int(pod.is_ready)
 
@@ -133,14 +140,15 @@ class _GroupDrain:
         self._setting, self._view = setting, setting.view
         self._cluster = Controllers(setting, pods)
         self._remaining = {pod.uid: pod for pod in pods}
-        self._workloads = {pod.uid: workload_health.get_workload(self._view, pod) for pod in pods}
+        self._workloads = {pod.uid: get_workload(self._view, pod) for pod in pods}
         self._has_webhook = has_webhook and is_covered(setting, pods[0])
         self._waits: dict[str, Wait] = {}
         self._ctx: MoveContext | None = None
         self._fates: list[PodFate] = []
+        self._evicted_s = 0.0
 
     def run(self) -> list[PodFate]:
-        cluster, changed_s = self._cluster, 0.0
+        cluster = self._cluster
         for workload in filter(None, dict.fromkeys(self._workloads.values())):
             unready = workload.list_unready(self._view)
             cluster.expect_starts([pod for pod in unready if pod.uid not in self._remaining])
@@ -149,17 +157,15 @@ class _GroupDrain:
             moves = {uid: self._attempt(uid) for uid in [*self._remaining]}
             if not self._remaining:
                 return self._fates
-            if (event_s := cluster.next_event_s) is not None or self._view.version != version:
-                changed_s = cluster.now_s
-            if self._view.version != version and event_s is None:
-                delay_s = timing.RETRY_S
-            elif event_s is not None:
-                delay_s = min(event_s - cluster.now_s, IDLE_STEP_S)
-            elif cluster.now_s - changed_s < MAX_IDLE_S and (idle_s := self._get_idle_s(moves)):
-                delay_s = idle_s
+            if (event_s := cluster.next_event_s) is not None:
+                delay_s = min(max(event_s - cluster.now_s, timing.RETRY_S), IDLE_STEP_S)
             else:
+                delay_s = (
+                    timing.RETRY_S if self._view.version != version else self._get_idle_s(moves)
+                )
+            if not delay_s or cluster.now_s >= self._evicted_s + MAX_WAIT_S:
                 return self._fates + [self._hold(uid, moves[uid]) for uid in self._remaining]
-            cluster.advance(cluster.now_s + max(ceil(delay_s / timing.RETRY_S), 1) * timing.RETRY_S)
+            cluster.advance(cluster.now_s + ceil(delay_s / timing.RETRY_S) * timing.RETRY_S)
             self._ctx = None
 
     def _get_context(self) -> MoveContext:
@@ -173,7 +179,7 @@ class _GroupDrain:
         """Try to evict a pod, and do what the webhook does after a refusal."""
         view, cluster = self._view, self._cluster
         pod, move = cluster.get_old(uid), _EVICT
-        if self._has_webhook and (self._workloads[uid] or pod.is_released):
+        if self._has_webhook and self._workloads[uid]:
             with view.memos.unchanged():
                 move = self._ask_table(pod)
         deployment = deployments.get_deployment(view, pod) if move is not _EVICT else None
@@ -200,7 +206,8 @@ class _GroupDrain:
     def _evict(self, pod: Pod, move: PodMove) -> None:
         original, workload = self._remaining.pop(pod.uid), self._workloads[pod.uid]
         ready = self._count_ready(workload, pod) - workload_health.is_serving(self._view, pod)
-        gone_s = self._cluster.now_s + timing.estimate_stop_s(pod, self._setting.scope.stop_s)
+        self._evicted_s = self._cluster.now_s
+        gone_s = self._evicted_s + timing.estimate_stop_s(pod, self._setting.scope.stop_s)
         has_surged = pod.is_released and move.reason is Reason.SURGING
         self._fates.append(PodFate(original, move, gone_s, ready, has_surged))
         if self._remaining:  # After the last eviction, no count can fall any further.

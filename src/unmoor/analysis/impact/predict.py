@@ -32,7 +32,6 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.drain import drainers
 from unmoor.policy.pod_moves.successor import Successors
-from unmoor.policy.workloads import workload_health
 
 
 class WorkloadName(NamedTuple):
@@ -142,7 +141,7 @@ def _predict_node(
 
 
 def _name_workload(view: View, pod: Pod) -> WorkloadName:
-    if workload := workload_health.get_workload(view, pod):
+    if workload := node_drain.get_workload(view, pod):
         return WorkloadName(workload.namespace, workload.name, workload.kind)
     owner = pod.metadata.declared_controller
     if owner is None:

@@ -1,6 +1,6 @@
 """``unmoor impact``: predicts what draining nodes does to each workload."""
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -95,7 +95,7 @@ class ImpactOptions(NamedTuple):
 @click.option("--all", "shows_all", is_flag=True, help="Print every affected workload.")
 @object_options
 @output_option
-def impact(source: SourceOptions, **kwargs: object) -> None:
+def impact(source: SourceOptions, **kwargs: Any) -> None:
     """Show what draining each node would do to each workload, with and without unmoor.
 
     It predicts `kubectl drain` for the nodes one by one, by default for all in the order of their
@@ -107,7 +107,7 @@ def impact(source: SourceOptions, **kwargs: object) -> None:
 
     It needs nothing installed in the cluster, and only the role in deploy/rbac-reader.yaml.
     """
-    options = ImpactOptions(**kwargs)  # type: ignore[arg-type]
+    options = ImpactOptions(**kwargs)
     _validate(options)
     with loader.without_gc(), status_line() as progress:
         with read_inventory(source, keeps_raw=False) as objects:
