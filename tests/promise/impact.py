@@ -37,6 +37,7 @@ from unmoor.analysis.impact.predict import predict
 from unmoor.analysis.impact.schema import Scope
 from unmoor.app.observability.logging import configure_logging
 from unmoor.model import kinds, names
+from unmoor.policy.pod_moves.load_balancers import REGISTRATION_S
 from unmoor.sim import virtual_time
 from unmoor.sim.drain_clients import WAITS
 from unmoor.snapshot import loader
@@ -160,10 +161,10 @@ class RealImpactRun(ImpactRun, RealDrainerRun):
         await super()._create_workloads()
 
     async def _attempt(self, coroutine, patience_s):
-        """Only the drains get the short patience, and not the setup."""
-        return await Run._attempt(
-            self, coroutine, REAL_PATIENCE_S if self.started_at else patience_s
-        )
+        """Only the drains get the short patience. No pod changes while a node is registered."""
+        if self.started_at:
+            patience_s = REAL_PATIENCE_S + (REGISTRATION_S if self.case.service == "Local" else 0)
+        return await Run._attempt(self, coroutine, patience_s)
 
 
 class SharedPrediction:
