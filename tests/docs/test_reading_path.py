@@ -7,7 +7,7 @@ import pytest
 from tests.tidy import tree
 
 README = (tree.ROOT / "README.md").read_text()
-WEBHOOK_PAGES = ("evaluate/impact.md", "evaluate/impact.md", "disruption/webhook.md", "disruption/workloads.md")
+WEBHOOK_PAGES = ("evaluate/impact.md", "disruption/webhook.md", "disruption/workloads.md")
 """These are all that a user of only the webhook needs."""
 LINK_TARGET = re.compile(r"\]\([^)]*\)")
 
