@@ -147,7 +147,8 @@ def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
         )
 
         dry_run = json.loads(dry.stdout)
-        assert {pod["what"] for pod in dry_run["pods"]} == {"evicted"}
+        # The Deployment can spare one pod, and a further one surges meanwhile.
+        assert {pod["what"] for pod in dry_run["pods"]} == {"evicted", "surged"}
         assert still_on_a == on_a
         summary = json.loads(result.stdout.splitlines()[-1])
         assert summary["drained"] == ["a"]
