@@ -122,11 +122,11 @@ def test_a_wave_takes_nodes_that_share_no_limited_workload():
     ("workloads", "added_s"),
     [
         (stateful_set("etcd", ["a", "a", "a", "spare"]), 2 * (30 + 10)),
-        (deployment("web", ["a"] * 6 + ["spare"] * 2), 2 * 10),
+        (deployment("web", ["a"] * 6 + ["spare"] * 2), 10),
         (deployment("web", ["a"] * 2 + ["spare"] * 6), 0),
         ([*deployment("web", "a"), *stateful_set("db", "a")], 10),
     ],
-    ids=["one at a time", "a quarter at a time", "within the limit", "after a surge"],
+    ids=["one at a time", "a quarter and maxSurge at a time", "within the limit", "after a surge"],
 )
 def test_plans_and_estimates_allow_for_the_waits(workloads, added_s):
     def measure(*more):

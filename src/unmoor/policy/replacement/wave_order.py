@@ -36,8 +36,9 @@ def estimate_slow_moves_s(view: View, candidates: Iterable[Candidate]) -> dict[s
         if not _may_be_slow(view, pods[0]):
             continue  # Most workloads end here, which matters since every pass sorts the nodes.
         move_s = find_ranking_limit(view, workload, pods).estimate_moves_s(len(pods))
-        for pod in pods if move_s > MIN_SLOW_MOVE_S else ():
-            moves_s[pod.node_name] = max(moves_s[pod.node_name], move_s)
+        if move_s > MIN_SLOW_MOVE_S:
+            for pod in pods:
+                moves_s[pod.node_name] = max(moves_s[pod.node_name], move_s)
     return moves_s
 
 
