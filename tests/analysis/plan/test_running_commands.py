@@ -29,6 +29,8 @@ def add_oversized_nodes(cluster, cpu):
     for name in ("a", "b"):
         cluster.add_node(name)
     cluster.deploy("web", replicas=4, cpu=cpu)
+    # After a last pod that has surged, the command would have no phase Settling.
+    cluster.annotate(kinds.DEPLOYMENTS.ref("web", "default"), {names.SURGE: "false"})
     cluster.deploy("single", cpu=cpu)
     cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
     cluster.create(fixtures.pdb("single", "default", "single", minAvailable=1))
