@@ -121,13 +121,13 @@ GENERAL_RULES = {
         Severity.ERROR,
         "a pod that a surge has released and nothing manages",
         "the pod keeps serving its old version through rollouts and scale-downs",
-        page="disruption/surge.md#when-a-surge-does-not-finish",
+        page="disruption/workloads.md#when-a-surge-does-not-finish",
     ),
     "surge-impossible": Rule(
         Severity.WARNING,
         "a workload that should surge, but cannot",
         "its pods are evicted as usual, or keep their nodes",
-        page="disruption/surge.md",
+        page="disruption/workloads.md#pods-that-cannot-surge",
     ),
     "surge-skews-spread": Rule(
         Severity.INFO,
