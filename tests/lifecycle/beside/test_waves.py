@@ -11,7 +11,7 @@ from tests.support.sim.stand_in import TYPES
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import price_for_labels
 from unmoor.model.handover import ZERO_BUDGET
-from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, PDBS, PODS
+from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PDBS, PODS
 
 OLD = ["old-1", "old-2", "old-3"]
 TERM = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
@@ -175,6 +175,8 @@ async def test_nodes_that_share_a_pdb_are_emptied_and_released_in_turn(cluster):
     for name in OLD:
         cluster.add_node(name)
     cluster.deploy(replicas=30, cpu="50m")
+    # A pod that may surge waits for no other node.
+    cluster.annotate(DEPLOYMENTS.ref("web", "default"), {names.SURGE: "false"})
     spec = {"maxUnavailable": 1, "selector": TERM["labelSelector"]}
     cluster.server.create(PDBS.ref("web", "default"), {"metadata": {"name": "web"}, "spec": spec})
     await cluster.run_for(40)
