@@ -52,6 +52,20 @@ def keep_a_pod_pending(cluster):
     cluster.server.patch(WEB, {"spec": {"template": {"spec": {"nodeSelector": {"disk": "ssd"}}}}})
 
 
+def keep_pods_of_operators_pending(cluster):
+    """The status names only the custom resources, which the server does not store."""
+    pod = fixtures.pod_template("db0", {}, nodeSelector={"disk": "ssd"})
+    single_set = fixtures.workload(kinds.STATEFUL_SETS, "db0", "default", pod, serviceName="db0")
+    for kind, name, (ref, body) in (
+        ("Cluster", "db", single_set),
+        ("Cluster", "queue", fixtures.manifest(kinds.PODS, "queue-0", pod["spec"], "default")),
+        ("StatefulSet", "cache", fixtures.manifest(kinds.PODS, "cache-0", pod["spec"], "default")),
+    ):
+        owner = {"apiVersion": "example.com/v1", "kind": kind, "name": name, "uid": name}
+        body["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+        cluster.create((ref, body))
+
+
 def refuse_pods(cluster):
     cluster.annotate(WEB, {REFUSE_PODS: "a webhook denies it"})
     cluster.scale("web", 4)
@@ -72,7 +86,14 @@ def misspell_a_setting(cluster):
 
 @pytest.mark.parametrize(
     "incident",
-    [keep_a_pod_pending, refuse_pods, misspell_the_class, drift_while_paused, misspell_a_setting],
+    [
+        keep_a_pod_pending,
+        keep_pods_of_operators_pending,
+        refuse_pods,
+        misspell_the_class,
+        drift_while_paused,
+        misspell_a_setting,
+    ],
 )
 @with_cluster(STANDALONE)
 async def test_a_status_that_omits_a_lasting_symptom_is_caught(cluster, incident):

@@ -9,9 +9,11 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
+import msgspec
+
 from unmoor.model import names
 from unmoor.model.config import settings
-from unmoor.model.core.meta import JSON
+from unmoor.model.core.meta import JSON, OwnerReference
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.sim.invariants.ground_truth import (
     TERMINAL_POD_PHASES,
@@ -129,7 +131,7 @@ def _check_pods(truth: GroundTruth) -> Iterator[Symptom]:
     for pod in truth.all("Pod"):
         is_pending = get_status(pod).get("phase", "Pending") == "Pending" and not is_deleting(pod)
         if is_pending and not pod["spec"].get("schedulingGates"):
-            owners = tuple(map(_format_ref, _list_owners(truth, pod)))
+            owners = tuple(ref for obj in _list_owners(truth, pod) for ref in _list_names(obj))
             # A pod that has got a node has made progress.
             progress = uid_of(pod), pod["spec"].get("nodeName")
             yield Symptom(f"{_format_ref(pod)} has been Pending", owners, progress)
@@ -188,13 +190,18 @@ def _check_floors(truth: GroundTruth) -> Iterator[Symptom]:
             yield Symptom(f"{ref} has been below its floor", _list_names(workload), ready)
 
 
-def _list_names(workload: JSON) -> tuple[str, ...]:
-    """The single-replica StatefulSets of one controller are one workload, with that name."""
-    owner = controller_ref(workload)
-    if workload["kind"] != "StatefulSet" or workload["spec"].get("replicas", 1) != 1 or not owner:
-        return (_format_ref(workload),)
-    meta = workload["metadata"] | {"name": owner["name"]}
-    return _format_ref(workload), _format_ref({"kind": owner["kind"], "metadata": meta})
+def _list_names(obj: JSON) -> tuple[str, ...]:
+    """Pods and single-replica StatefulSets form a workload with the name of their controller.
+
+    The name is taken from the reference, since the server does not store an operator's kinds.
+    """
+    owner = controller_ref(obj)
+    is_single_set = obj["kind"] == "StatefulSet" and obj["spec"].get("replicas", 1) == 1
+    if not (owner and (is_single_set or obj["kind"] == "Pod")):
+        return (_format_ref(obj),)
+    kind = msgspec.convert(owner, OwnerReference).qualified_kind
+    meta = obj["metadata"] | {"name": owner["name"]}
+    return _format_ref(obj), _format_ref({"kind": kind, "metadata": meta})
 
 
 def _check_pools(truth: GroundTruth) -> Iterator[Symptom]:
