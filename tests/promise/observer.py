@@ -167,7 +167,8 @@ class Observer:
 
     def _add_change(self, kind, event):
         version = int(event.object["metadata"]["resourceVersion"])
-        self.rulings.add(Change(version, self.now(), kind, event.object, event.type == "DELETED"))
+        body = event.object | {"kind": kind}  # The API server omits it from the items of a list.
+        self.rulings.add(Change(version, self.now(), kind, body, event.type == "DELETED"))
 
     async def _rewatch(self, resource, query, record):
         """A watch that gets no bookmarks, such as that of events, expires while nothing changes."""
