@@ -113,7 +113,8 @@ class GroupDrainer:
             }
         fates = [by_uid[pod.uid] for pod in pods]
         # The message of any other decision names its pod, and so cannot be shared.
-        if key and all(f.hold is None and f.move.reason in {None, Reason.SURGING} for f in fates):
+        is_plain = all(f.hold is None and f.move.reason in {None, Reason.SURGING} for f in fates)
+        if key is not None and is_plain:
             self._known[key, has_webhook] = [fate._replace(move=_EVICT) for fate in fates]
         return fates
 

@@ -13,6 +13,7 @@ from unmoor.model.config.settings import SURGE_TIMEOUT
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PULL_ERRORS
 from unmoor.model.memo import memoize
 from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds
@@ -29,7 +30,7 @@ from unmoor.policy.pod_moves.surge_rejections import (
 )
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.policy.workloads import deployments, workload_health
-from unmoor.policy.workloads.workload_health.pod_status import CONFIG_ERROR, PULL_ERRORS
+from unmoor.policy.workloads.workload_health.pod_status import CONFIG_ERROR
 
 QUOTA_GRACE_S = 10.0
 """A ReplicaSet retries several times within this period, so one failed request ends no surge."""
