@@ -322,3 +322,15 @@ def test_a_drain_is_not_blocked_if_a_replica_has_started_or_its_client_has_gone(
     cluster.retry("p1", 12 * MINUTE)
     cluster.set_ready("p0")
     assert not [*list_blocked(cluster.judge.timeline)]
+
+
+@pytest.mark.parametrize(("expire_after", "row"), [("1h", 1), ("Never", None)])
+def test_karpenter_drains_a_node_from_the_deletion_of_its_node_claim(expire_after, row):
+    cluster = JudgedCluster("Deployment", "a")
+    cluster.judge.has_webhook = False
+    cluster.write("Node", "a", spec={"providerID": "a"})
+    cluster.write("NodeClaim", "a", spec={"expireAfter": expire_after}, status={"providerID": "a"})
+    cluster.wait(HOUR)
+    cluster.write("NodeClaim", "a", metadata={"deletionTimestamp": cluster.now()})
+
+    assert cluster.evict("p0") == row

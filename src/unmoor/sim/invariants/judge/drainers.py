@@ -137,7 +137,11 @@ def _find_drainer(
         return Drainer.REPLACEMENT if command else Drainer.KARPENTER
     if has_taint(node, names.TO_BE_DELETED):
         return Drainer.AUTOSCALER
-    return Drainer.CORDON if is_cordoned(node) else None
+    if is_cordoned(node):
+        return Drainer.CORDON
+    # Karpenter deletes the Node, which removes it from load balancers, before it taints it.
+    is_deleted = any(map(is_deleting, claims)) and not _is_standalone(claims)
+    return Drainer.KARPENTER if is_deleted else None
 
 
 def _is_standalone(claims: list[JSON]) -> bool:
