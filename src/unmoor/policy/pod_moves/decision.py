@@ -1,8 +1,8 @@
 """The table that decides on every pod of every drain. No caller overrules it.
 
-A workload's *floor* is the number of pods that its own rolling update keeps available. A drainer
-supplies only a *hard end* and a *patience*, which ``patience`` lists. The first row that matches
-decides.
+A workload's *floor* is the number of pods that its own rolling update keeps available. A pod's
+*successor* is the pod that replaces it, and starts first in a *surge*. The first row that
+matches decides.
 
 | | if | then |
 |---|---|---|
@@ -14,17 +14,39 @@ decides.
 | 6 | The patience has ended, the floor holds with the pod, a successor could start, and the new node is not in doubt. | This one pod is evicted, since it may be in its successor's way. |
 | 7 | None of these applies. | It waits. |
 
+- Row 1: A pod does not serve if it is unready, in a shifted zone or on an unreachable node. Its
+  hard end is near when only its grace period and ten seconds are left.
+- Rows 2 and 3: A pod first waits while its move would be in vain (``futile_moves``), for example
+  until another pod's surge has succeeded.
+- Row 3: A surge that finds no room has failed when the patience ends. One that only saves time
+  (``optional_surge``) is undone instead of failing, and its pod goes ahead of others in row 2.
 - Rows 4 and 5 apply only under a cordon and to ``unmoor drain``, where the node may return.
 - Rows 5 and 6 never take the last of several pods, or a majority. Row 6 takes a single replica only
   if its surge is best-effort, since its own update would hang too.
-- A surge that only saves time is undone instead of failing; see ``optional_surge``.
-- A surge that finds no room has failed when the patience ends.
-- For row 6, a pod that has been unavailable for an hour ends any patience that is not endless.
+- Row 6: A successor cannot start if it is not created, or lacks its image or its configuration. A
+  new node is in doubt while its pool's canary has not passed or its rollout is halted, and outside
+  adopted pools until a pod without ``hostNetwork`` has become ready on it.
 - A pod that its PDB holds never gets past row 3, and the Eviction API enforces that in rows 1 and 2.
 
-A pod that has waited for longer than its move may take gets ``KEEP`` instead of ``WAIT``. A command
-then gives its node back, and the patience runs on. Before rows 2 and 3, a pod may wait briefly for
-its turn in the drain, which ``futile_moves`` decides.
+A drainer supplies only two values. The *hard end* is when the pod dies anyway, and the *patience*
+is how long it waits for its workload.
+
+| drainer | hard end | patience |
+|---|---|---|
+| consolidation, cluster-autoscaler | none | endless |
+| drift, expiration, Karpenter's taints | ``terminationGracePeriod``; without the webhook, also ``expireAfter`` | ``unmoor.maxWait``, 72 hours by default |
+| repair, a standalone deletion, a best-effort surge, a set ``lastReplicaWait`` | the same | the move's timeout |
+| a cordon, and ``unmoor drain`` | none, or its ``--deadline`` | ``unmoor.webhookCordonWait``, four minutes by default |
+| a notice that the instance will end | the end of the notice | endless |
+
+The patience restarts when a new replica becomes available, when a PDB refuses, and when a client
+has been silent for ten minutes. It cannot end before the move has timed out, so a successor always
+has its time to start. That is usually ten minutes, or the patience itself under a cordon;
+``move_clock`` lists all cases. For row 6, a pod that has been unavailable for an hour ends any
+patience that is not endless.
+
+Once its move has timed out, a waiting pod gets ``KEEP`` instead of ``WAIT``. A command then cancels
+its drain unless the node must go anyway, and the patience runs on.
 """  # noqa: E501
 
 from unmoor.model.core.pod import Pod
@@ -64,10 +86,10 @@ def decide(ctx: MoveContext, pod: Pod) -> PodMove:
         return _EVICT if is_held_by_pdb else below_floor.evict_at_hard_end(ctx, pod)
 
     if move.action is MoveAction.KEEP and patience.is_about_to_expire(ctx, pod):
-        # The node cannot stay, so it is not given back.
+        # Karpenter is about to delete the node, so the drain is not cancelled.
         move = move._replace(action=MoveAction.WAIT)
 
-    if is_held_by_pdb or not _is_blocked(ctx, pod, move):  # Row 3
+    if is_held_by_pdb or not _is_blocked(ctx, pod, move):  # Row 3 or 7
         return move
 
     if ctx.drain.may_return and below_floor.are_others_available(ctx, pod):
@@ -92,10 +114,11 @@ def _decide_within_floor(ctx: MoveContext, pod: Pod) -> PodMove:
         awaits_successor = (
             surge_move.action is MoveAction.WAIT and surge_move.reason is Reason.SURGING
         )
-        is_running = awaits_successor and pod.is_released
-        return (optional_surge.evict_if_spare(ctx, pod) if is_running else None) or surge_move
+        if awaits_successor and pod.is_released:
+            return optional_surge.evict_if_spare(ctx, pod) or surge_move  # Row 2 or 3
+        return surge_move
 
-    if hold := failing_successors.check(ctx, pod) or futile_moves.check(ctx, pod):
+    if hold := failing_successors.check(ctx, pod) or futile_moves.check(ctx, pod):  # Row 7
         return hold
 
     if surge_move and surge_move.action is MoveAction.SURGE:  # Row 3
@@ -105,7 +128,7 @@ def _decide_within_floor(ctx: MoveContext, pod: Pod) -> PodMove:
         return move
     if floor is None or floor.holds:  # Row 2. A surge that is skipped gives its reason.
         return surge_move or _EVICT
-    return floor_waits.wait(ctx, pod, floor)
+    return floor_waits.wait(ctx, pod, floor)  # Row 7
 
 
 def _is_blocked(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
@@ -137,7 +160,7 @@ def decide_before_drain(ctx: MoveContext, pod: Pod) -> PodMove:
     floor = check_floor(ctx, pod)
     if floor is None or floor.holds or floor_waits.will_end(ctx, pod, floor):
         return move
-    # A surge cannot finish before the drain of another replica's node, which no saving waits for.
+    # The surge would have to wait for the drain of another replica's node. No saving is worth that.
     counts = floor.replicas.counts
     if will_surge and not (counts[ReplicaState.ON_DELETED_NODE] + counts[ReplicaState.UNPROTECTED]):
         return move

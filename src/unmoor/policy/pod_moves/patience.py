@@ -1,20 +1,7 @@
-"""The two values that a drainer supplies to the table in ``decision``.
+"""Computes the hard end and the patience of a drain, which ``decision`` lists for each drainer.
 
-The *hard end* is when a pod dies anyway. The *patience* is how long a pod waits for its workload
-before one of the rows 5 and 6 may take it.
-
-| drainer | hard end | patience |
-|---|---|---|
-| consolidation, cluster-autoscaler | none | endless |
-| drift, expiration, Karpenter's taints | ``terminationGracePeriod``; without the webhook, also ``expireAfter`` | ``unmoor.maxWait`` |
-| repair, a standalone deletion, a best-effort surge, a set ``lastReplicaWait`` | the same | the move's timeout |
-| a cordon, and ``unmoor drain`` | none, or its ``--deadline`` | ``unmoor.webhookCordonWait`` |
-| a notice that the instance will end | the end of the notice | endless |
-
-The patience restarts when a new replica becomes available, when a PDB refuses, and when a client
-has been silent for ten minutes. It cannot end before the move has timed out, so a successor always
-has its time to start. ``drain.waits`` stores it, and ``drain.drainers`` recognizes other clients.
-"""  # noqa: E501
+``drain.waits`` stores when a patience started, and ``drain.drainers`` recognizes other clients.
+"""
 
 from datetime import datetime
 from math import inf
