@@ -31,7 +31,12 @@ class _Estimate(NamedTuple):
 
 
 class CriticalPath:
-    """Estimates each workload of a command again only when its move has advanced."""
+    """Estimates each workload of a command again only when its move has advanced.
+
+    Until then, an estimate ignores changes to the workload's PDB or strategy. This is an exception
+    to the rule of ``View.get_cache``: after a restart, pods may go in another order. Floors and
+    PDBs are checked elsewhere, so they are not affected.
+    """
 
     def __init__(self, command: Disruption) -> None:
         self._owner_uids = [owner.uid for owner in command.moved]
