@@ -149,7 +149,7 @@ def _list_waiting_pods(
     moves = held_drains.build_context(view, command, node, ctx.moment)
     for pod in (pod for pod in waiting if not pod.is_released):
         move = decision.decide(moves, pod)
-        is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+        is_blocked = drain.is_eviction_blocked(view, pod)
         has_pdb_gate = is_blocked and move.reason is Reason.PDB_BLOCKED
         if move.action is not MoveAction.EVICT and move.reason and not has_pdb_gate:
             gate = "last replica" if move.reason is Reason.LAST_REPLICA else gates.WORKLOADS

@@ -20,7 +20,7 @@ from unmoor.policy.pod_moves.floor import describe_workload
 
 DRAIN_GATE = "drain"
 _POD_GATES = frozenset({"kind", "floor", gates.PDBS})
-"""These say something about any drain. The other gates of a pod concern unmoor's commands."""
+"""These apply to any drain. The other gates of a pod concern unmoor's commands."""
 
 
 def find_blockers(view: View, moment: Moment, setup: Setup) -> list[DrainBlocker]:

@@ -1,4 +1,4 @@
-"""Explains a workload by the name that its team knows: what holds its pods, and why they moved."""
+"""Explains which drains wait for a workload, and why its pods have moved."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -65,7 +65,7 @@ def _list_notes(view: View, pods: Sequence[Pod]) -> Iterator[GateCheck]:
 def explain_workload(
     name: WorkloadName, state: WorkloadState, moves: Sequence[MoveRecord], events: Sequence[Event]
 ) -> Explanation | None:
-    """Return None if nothing knows the workload. ``moves`` are its own, oldest first."""
+    """Return None if it has no pod, move or event. ``moves`` are its own, oldest first."""
     own = [
         event
         for event in pod_events.select_own(events)

@@ -1,4 +1,4 @@
-"""Stands in for the controllers, the scheduler and the kubelets while some pods are drained.
+"""Simulates the controllers, the scheduler and the kubelets while some pods are drained.
 
 It keeps in the projection what the table and the Eviction API read: the old and the new pods, and
 the status of their PDBs and ReplicaSets.
@@ -35,10 +35,10 @@ from unmoor.policy.verdict import Method
 from unmoor.policy.workloads import workload_health
 
 _STAND_INS = {Room.EXISTING_NODE: "(another node)", Room.NEW_NODE: "(a new node)"}
-"""The table needs no more of a successor's node than whether it is new."""
+"""For the table, it matters only whether a successor's node is new."""
 
 
-class DrainSetting(NamedTuple):
+class DrainScenario(NamedTuple):
     """What the drains of one node's pods have in common. ``source`` is the cluster as it is."""
 
     view: DrainProjection
@@ -52,24 +52,24 @@ class DrainSetting(NamedTuple):
     scope: Scope
 
 
-def add_stand_in_nodes(setting: DrainSetting) -> None:
+def add_stand_in_nodes(scenario: DrainScenario) -> None:
     """Add the nodes on which the successors run. They are in the drained node's zone."""
-    node, moment = setting.node, setting.moment
+    node, moment = scenario.node, scenario.moment
     ready_times = {
         Room.EXISTING_NODE: node.ready_changed_at,
-        Room.NEW_NODE: moment.plus(setting.launch_s),
+        Room.NEW_NODE: moment.plus(scenario.launch_s),
     }
     for room, name in _STAND_INS.items():
         ready = (TimedCondition("Ready", "True", last_transition_time=ready_times[room]),)
         labels = {**node.metadata.labels, names.HOSTNAME: name}
         labels.pop(names.EXCLUDE_FROM_LOAD_BALANCERS, None)
         stand_in = with_meta(Node(), name=name, uid=name, labels=labels)
-        setting.view.write(
+        scenario.view.write(
             replace(stand_in, spec=NodeSpec(), status=replace(node.status, conditions=ready))
         )
-        # The table doubts a node on which no pod has become ready.
+        # Row 6 of the table requires a node on which some pod has become ready.
         pod = with_meta(Pod(status=PodStatus("Running", conditions=ready)), name=name, uid=name)
-        setting.view.write(replace(pod, spec=replace(pod.spec, node_name=name)))
+        scenario.view.write(replace(pod, spec=replace(pod.spec, node_name=name)))
 
 
 class _Move:
@@ -89,13 +89,13 @@ class _Move:
 class Controllers:
     """Reacts to the evictions and surges of some pods of one node."""
 
-    def __init__(self, setting: DrainSetting, pods: Sequence[Pod]) -> None:
-        self._setting, self._view = setting, setting.view
-        self._moves = {pod.uid: _Move(pod, setting.placements[pod.uid]) for pod in pods}
+    def __init__(self, scenario: DrainScenario, pods: Sequence[Pod]) -> None:
+        self._scenario, self._view = scenario, scenario.view
+        self._moves = {pod.uid: _Move(pod, scenario.placements[pod.uid]) for pod in pods}
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = count()
         self.now_s = 0.0
-        self.moment = setting.moment
+        self.moment = scenario.moment
 
     @property
     def next_event_s(self) -> float | None:
@@ -108,7 +108,7 @@ class Controllers:
 
     def expect_starts(self, pods: Sequence[Pod]) -> None:
         """Let these pods of other nodes become ready if they are starting."""
-        source = self._setting.source
+        source = self._scenario.source
         for pod in pods:
             if pod.node_name and workload_health.is_starting(self._view, pod, self.moment):
                 self._after(timing.estimate_start_s(source, pod), partial(self._start, pod))
@@ -129,7 +129,7 @@ class Controllers:
         )
         self._change(pod, move.old)
         self._after(
-            timing.estimate_stop_s(pod, self._setting.scope.stop_s), partial(self._remove, move)
+            timing.estimate_stop_s(pod, self._scenario.scope.stop_s), partial(self._remove, move)
         )
         self._sync()
 
@@ -151,7 +151,7 @@ class Controllers:
         move.new, move.is_scheduled = None, False
 
     def _set_time(self, at_s: float) -> None:
-        start = self._setting.moment
+        start = self._scenario.moment
         self.now_s, self.moment = at_s, Moment(start.plus(at_s), start.after(at_s))
 
     def _after(self, delay_s: float, event: Callable[[], None]) -> None:
@@ -212,9 +212,9 @@ class Controllers:
         if (room := self._find_room(move)) is Room.NONE:
             return
         move.is_scheduled = True
-        bind = partial(self._bind, move, new, _STAND_INS.get(room, self._setting.node.name))
+        bind = partial(self._bind, move, new, _STAND_INS.get(room, self._scenario.node.name))
         if room is Room.NEW_NODE:
-            self._after(self._setting.launch_s, bind)
+            self._after(self._scenario.launch_s, bind)
         else:
             bind()
 
@@ -226,8 +226,8 @@ class Controllers:
         )
         move.new = replace(pending, spec=replace(pending.spec, node_name=node_name), status=status)
         self._change(pending, move.new)
-        if will_start(self._setting, move.original):
-            start_s = timing.estimate_start_s(self._setting.source, move.original)
+        if will_start(self._scenario, move.original):
+            start_s = timing.estimate_start_s(self._scenario.source, move.original)
             self._after(start_s, partial(self._start, move.new))
 
     def _start(self, pod: Pod) -> None:
@@ -284,10 +284,10 @@ class Controllers:
         self._view.write(replace(owner, status=status))
 
 
-def will_start(setting: DrainSetting, pod: Pod) -> bool:
+def will_start(scenario: DrainScenario, pod: Pod) -> bool:
     """Return whether the pod's successor becomes ready once it has a node."""
-    original = setting.source.get(kinds.PODS, pod.name, pod.namespace) or pod
-    return setting.successors.get_failure(original) is None
+    original = scenario.source.get(kinds.PODS, pod.name, pod.namespace) or pod
+    return scenario.successors.get_failure(original) is None
 
 
 def _is_healthy(pod: Pod | None) -> bool:

@@ -1,16 +1,15 @@
-"""Says what the fates of a workload's pods on one node mean for it, and what would help."""
+"""Derives a workload's problems, with causes and remedies, from the drain of one node."""
 
 from collections.abc import Iterator, Sequence
 
-from unmoor.analysis.impact.controllers import DrainSetting
+from unmoor.analysis.impact.controllers import DrainScenario
 from unmoor.analysis.impact.node_drain import PodFate, get_workload, is_covered
 from unmoor.analysis.impact.placement import Room
-from unmoor.analysis.impact.schema import Harm, Problem
+from unmoor.analysis.impact.schema import Harm, WorkloadProblem
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
-from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.formatting import pluralize
@@ -38,31 +37,31 @@ type _Finding = tuple[Harm, str, str]
 
 
 def list_problems(
-    setting: DrainSetting, fates: Sequence[PodFate], *, has_webhook: bool
-) -> list[Problem]:
+    scenario: DrainScenario, fates: Sequence[PodFate], *, has_webhook: bool
+) -> list[WorkloadProblem]:
     """Return at most one problem for each harm. The pods must have the same top-level owner."""
     evicted = [fate for fate in fates if fate.hold is None]
-    found = [*_check_holds(setting, fates)]
+    found = [*_check_holds(scenario, fates)]
     if evicted:
-        found += _check_availability(setting, evicted, has_webhook=has_webhook)
-        found += _check_work(setting.view, [fate.pod for fate in evicted])
+        found += _check_availability(scenario, evicted, has_webhook=has_webhook)
+        found += _check_work(scenario.view, [fate.pod for fate in evicted])
     for fate in evicted:
-        found += _check_pod(setting, fate)
+        found += _check_pod(scenario, fate)
     first = {harm: (cause, remedy) for harm, cause, remedy in reversed(found)}
-    nodes = (setting.node.name,)
-    return [Problem(harm=h, nodes=nodes, cause=c, remedy=r) for h, (c, r) in first.items()]
+    nodes = (scenario.node.name,)
+    return [WorkloadProblem(harm=h, nodes=nodes, cause=c, remedy=r) for h, (c, r) in first.items()]
 
 
-def _check_holds(setting: DrainSetting, fates: Sequence[PodFate]) -> Iterator[_Finding]:
+def _check_holds(scenario: DrainScenario, fates: Sequence[PodFate]) -> Iterator[_Finding]:
     if (fate := next((fate for fate in fates if fate.hold), None)) is None or fate.hold is None:
         return
-    view, pod = setting.view, fate.pod
+    view, pod = scenario.view, fate.pod
     pdbs = drain.get_pdbs(view, pod)
-    is_closed = len(pdbs) == 1 and pdbs[0].needs_all_pods and not pdbs[0].sync_error
-    lacking = (_get_unplaced(setting, other) for other in fates)
+    forbids_evictions = len(pdbs) == 1 and pdbs[0].needs_all_pods and not pdbs[0].sync_error
+    lacking = (_get_unplaced(scenario, other) for other in fates)
     unplaced = next(filter(None, lacking), None)
-    if fate.is_held_by_pdb and is_closed and not fate.pod.is_released:
-        yield Harm.BLOCKED, _describe_closed_pdb(pdbs[0]), fate.hold.remedy
+    if fate.is_held_by_pdb and forbids_evictions and not fate.pod.is_released:
+        yield Harm.BLOCKED, f"PDB {pdbs[0].name} allows no eviction", fate.hold.remedy
     elif unplaced and len(pdbs) <= 1:
         holder = f"PDB {pdbs[0].name}" if fate.is_held_by_pdb else "unmoor"
         cause = f"{holder} waits for a new pod, but {_describe_lack(unplaced)}"
@@ -71,13 +70,9 @@ def _check_holds(setting: DrainSetting, fates: Sequence[PodFate]) -> Iterator[_F
         yield Harm.BLOCKED, fate.hold.cause, fate.hold.remedy or "make its other pods ready"
 
 
-def _describe_closed_pdb(pdb: PodDisruptionBudget) -> str:
-    return f"PDB {pdb.name} allows no eviction"
-
-
-def _get_unplaced(setting: DrainSetting, fate: PodFate) -> UnplacedPod | None:
+def _get_unplaced(scenario: DrainScenario, fate: PodFate) -> UnplacedPod | None:
     """Return why the pod's successor has no room, if it has none."""
-    placement = setting.placements[fate.pod.uid]
+    placement = scenario.placements[fate.pod.uid]
     if fate.has_surged and placement.beside is not Room.NONE:
         return None
     return placement.unplaced if placement.after is Room.NONE or fate.hold else None
@@ -91,9 +86,9 @@ def _describe_lack(unplaced: UnplacedPod) -> str:
 
 
 def _check_availability(
-    setting: DrainSetting, evicted: Sequence[PodFate], *, has_webhook: bool
+    scenario: DrainScenario, evicted: Sequence[PodFate], *, has_webhook: bool
 ) -> Iterator[_Finding]:
-    view = setting.view
+    view = scenario.view
     losses = [fate for fate in evicted if workload_health.is_serving(view, fate.pod)]
     if (worst := min(losses, key=lambda fate: fate.ready_after, default=None)) is None:
         return
@@ -107,7 +102,7 @@ def _check_availability(
     else:
         return
     cause = _describe_loss(workload, workload.count_serving(view), len(losses))
-    yield harm, *(_add_obstacle(setting, workload, worst, cause) if has_webhook else (cause, ""))
+    yield harm, *(_add_obstacle(scenario, workload, worst, cause) if has_webhook else (cause, ""))
 
 
 def _describe_loss(workload: Workload, ready: int, lost: int) -> str:
@@ -123,18 +118,18 @@ def _describe_loss(workload: Workload, ready: int, lost: int) -> str:
 
 
 def _add_obstacle(
-    setting: DrainSetting, workload: Workload, fate: PodFate, cause: str
+    scenario: DrainScenario, workload: Workload, fate: PodFate, cause: str
 ) -> tuple[str, str]:
     """Return the cause with the reason why the webhook does not prevent the loss, and a remedy."""
-    view, pod = setting.view, fate.pod
-    if not is_covered(setting, pod):
+    view, pod = scenario.view, fate.pod
+    if not is_covered(scenario, pod):
         return (
             f"{cause}, and its node or namespace opts out of the webhook",
             f"remove {names.WEBHOOK}=false from it",
         )
     if workload_health.is_opted_out(view, pod):
-        return f"{cause}, and has opted out of protection", "remove that annotation"
-    if unplaced := setting.placements[pod.uid].unplaced:
+        return f"{cause}, and it has opted out of protection", "remove that annotation"
+    if unplaced := scenario.placements[pod.uid].unplaced:
         return f"{cause}, and {_describe_lack(unplaced)}", _ROOM_REMEDIES[unplaced.cause]
     claim = workload_health.find_claim_of_all_replicas(view, pod, workload)
     if claim and workload.desired > 1:
@@ -162,13 +157,13 @@ def _check_work(view: View, pods: Sequence[Pod]) -> Iterator[_Finding]:
         yield Harm.LOST, "it runs to completion, so an eviction loses its work", wait
 
 
-def _check_pod(setting: DrainSetting, fate: PodFate) -> Iterator[_Finding]:
-    view, pod = setting.view, fate.pod
+def _check_pod(scenario: DrainScenario, fate: PodFate) -> Iterator[_Finding]:
+    view, pod = scenario.view, fate.pod
     for local in local_volumes.list_for_pod(view, pod):
-        if not local.list_other_nodes(view, setting.node):
+        if not local.list_other_nodes(view, scenario.node):
             cause = f"claim {local.claim.name} is a local volume, which is lost with its node"
             yield Harm.LOCAL_DATA, cause, "keep the node, or copy the data before you delete it"
-    if unplaced := _get_unplaced(setting, fate):
+    if unplaced := _get_unplaced(scenario, fate):
         yield Harm.PENDING, _describe_lack(unplaced), _ROOM_REMEDIES[unplaced.cause]
     if pod.has_empty_dir:
         yield Harm.EMPTY_DIR, "its emptyDir data is lost", "use a PersistentVolumeClaim to keep it"

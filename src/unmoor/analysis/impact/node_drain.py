@@ -1,8 +1,8 @@
-"""Plays ``kubectl drain`` for the pods of one node, with or without the eviction webhook.
+"""Simulates ``kubectl drain`` for the pods of one node, with or without the eviction webhook.
 
-kubectl asks for every pod at once, and repeats each refused eviction. The webhook asks the table,
-and the Eviction API then checks the PDBs. Pods that share no workload, PDB or gang cannot hold each
-other, so each group of pods is drained by itself, from the same state of the cluster.
+kubectl requests all evictions at once, and repeats each refused one. The webhook applies the table
+of ``decision``, and the Eviction API then checks the PDBs. Pods that share no workload, PDB or gang
+cannot hold each other, so each group is drained by itself, from the same state of the cluster.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -10,7 +10,7 @@ from math import ceil, inf
 from typing import NamedTuple
 
 from unmoor.analysis.impact import timing
-from unmoor.analysis.impact.controllers import Controllers, DrainSetting
+from unmoor.analysis.impact.controllers import Controllers, DrainScenario
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
@@ -95,21 +95,21 @@ class GroupDrainer:
     def __init__(self) -> None:
         self._known: dict[Hashable, list[PodFate]] = {}
 
-    def drain(self, setting: DrainSetting, pods: Sequence[Pod]) -> tuple[list[PodFate], ...]:
+    def drain(self, scenario: DrainScenario, pods: Sequence[Pod]) -> tuple[list[PodFate], ...]:
         """Return the fates without and with the webhook. The projection is as before afterwards."""
-        keys = tuple(_identify(setting, pod) for pod in pods)
-        is_shared = all(keys) and setting.drainer is Drainer.CORDON
-        shared = (keys, setting.launch_s) if is_shared else None
-        return tuple(self._drain(setting, pods, shared, has_webhook=has) for has in (False, True))
+        keys = tuple(_build_sharing_key(scenario, pod) for pod in pods)
+        is_shared = all(keys) and scenario.drainer is Drainer.CORDON
+        shared = (keys, scenario.launch_s) if is_shared else None
+        return tuple(self._drain(scenario, pods, shared, has_webhook=has) for has in (False, True))
 
     def _drain(
-        self, setting: DrainSetting, pods: Sequence[Pod], key: Hashable, *, has_webhook: bool
+        self, scenario: DrainScenario, pods: Sequence[Pod], key: Hashable, *, has_webhook: bool
     ) -> list[PodFate]:
         if known := self._known.get((key, has_webhook)):
             return [fate._replace(pod=pod) for fate, pod in zip(known, pods, strict=True)]
-        with setting.view.temporarily():
+        with scenario.view.temporarily():
             by_uid = {
-                f.pod.uid: f for f in _GroupDrain(setting, pods, has_webhook=has_webhook).run()
+                f.pod.uid: f for f in _GroupDrain(scenario, pods, has_webhook=has_webhook).run()
             }
         fates = [by_uid[pod.uid] for pod in pods]
         # The message of any other decision names its pod, and so cannot be shared.
@@ -119,16 +119,20 @@ class GroupDrainer:
         return fates
 
 
-def _identify(setting: DrainSetting, pod: Pod) -> Hashable:
-    """Return what tells the pod's drain from that of another replica, or None if anything may."""
-    view, owner, placement = setting.view, get_owner(setting.view, pod), setting.placements[pod.uid]
+def _build_sharing_key(scenario: DrainScenario, pod: Pod) -> Hashable:
+    """Return a key that is equal for replicas whose drains are alike, or None if unsure."""
+    view, owner, placement = (
+        scenario.view,
+        get_owner(scenario.view, pod),
+        scenario.placements[pod.uid],
+    )
     if not isinstance(owner, ReplicaSet) or placement.unplaced or pod_groups.get_gang(view, pod):
         return None
-    if not setting.successors.has_all_replicas(pod):
+    if not scenario.successors.has_all_replicas(pod):
         return None
     return (
         owner.uid,
-        availability.get_state(view, pod, owner.spec.min_ready_seconds, setting.moment),
+        availability.get_state(view, pod, owner.spec.min_ready_seconds, scenario.moment),
         placement._replace(node=""),
         pod.grace_s,
         *pod.metadata.labels.items(),
@@ -137,12 +141,12 @@ def _identify(setting: DrainSetting, pod: Pod) -> Hashable:
 
 
 class _GroupDrain:
-    def __init__(self, setting: DrainSetting, pods: Sequence[Pod], *, has_webhook: bool) -> None:
-        self._setting, self._view = setting, setting.view
-        self._cluster = Controllers(setting, pods)
+    def __init__(self, scenario: DrainScenario, pods: Sequence[Pod], *, has_webhook: bool) -> None:
+        self._scenario, self._view = scenario, scenario.view
+        self._cluster = Controllers(scenario, pods)
         self._remaining = {pod.uid: pod for pod in pods}
         self._workloads = {pod.uid: get_workload(self._view, pod) for pod in pods}
-        self._has_webhook = has_webhook and is_covered(setting, pods[0])
+        self._has_webhook = has_webhook and is_covered(scenario, pods[0])
         self._waits: dict[str, Wait] = {}
         self._ctx: MoveContext | None = None
         self._fates: list[PodFate] = []
@@ -171,7 +175,7 @@ class _GroupDrain:
 
     def _get_context(self) -> MoveContext:
         if self._ctx is None:
-            node, moment = self._setting.node, self._cluster.moment
+            node, moment = self._scenario.node, self._cluster.moment
             self._view.record_waits(node.name, self._waits, moment)
             self._ctx = external_drain.build_context(self._view, node, moment)
         return self._ctx
@@ -182,9 +186,9 @@ class _GroupDrain:
         pod, move = cluster.get_old(uid), _EVICT
         if self._has_webhook and self._workloads[uid]:
             with view.memos.unchanged():
-                move = self._ask_table(pod)
+                move = self._decide(pod)
         deployment = deployments.get_deployment(view, pod) if move is not _EVICT else None
-        if move.action is MoveAction.EVICT and not _is_held_by_pdb(view, pod):
+        if move.action is MoveAction.EVICT and not drain.is_eviction_blocked(view, pod):
             self._evict(pod, move)
         elif move.action is MoveAction.UNDO_SURGE and pod.is_released:
             cluster.restore(pod)
@@ -195,11 +199,11 @@ class _GroupDrain:
         self._ctx = None
         return move
 
-    def _ask_table(self, pod: Pod) -> PodMove:
+    def _decide(self, pod: Pod) -> PodMove:
         ctx = self._get_context()
         move = decision.decide(ctx, pod)
         is_last = len(self._remaining) == 1 and move.action is MoveAction.EVICT
-        if not is_last or _is_held_by_pdb(self._view, pod):
+        if not is_last or drain.is_eviction_blocked(self._view, pod):
             self._waits = {**self._waits, **client_waits.record(ctx, pod, move)}
             ctx.drain = ctx.drain._replace(waits=self._waits)
         return move
@@ -208,7 +212,7 @@ class _GroupDrain:
         original, workload = self._remaining.pop(pod.uid), self._workloads[pod.uid]
         ready = self._count_ready(workload, pod) - workload_health.is_serving(self._view, pod)
         self._evicted_s = self._cluster.now_s
-        gone_s = self._evicted_s + timing.estimate_stop_s(pod, self._setting.scope.stop_s)
+        gone_s = self._evicted_s + timing.estimate_stop_s(pod, self._scenario.scope.stop_s)
         has_surged = pod.is_released and move.reason is Reason.SURGING
         self._fates.append(PodFate(original, move, gone_s, ready, has_surged))
         if self._remaining:  # After the last eviction, no count can fall any further.
@@ -225,11 +229,11 @@ class _GroupDrain:
         return workload.count_serving(view) + released
 
     def _get_idle_s(self, moves: dict[str, PodMove]) -> float:
-        """Return when to ask again although nothing changes, or 0 if no wait can end any more."""
+        """Return when to retry although nothing changes, or 0 if no wait can end any more."""
         delays = []
         for uid in self._remaining:
             pod, move = self._cluster.get_old(uid), moves[uid]
-            is_pdb_final = not pod.is_released and _is_held_by_pdb(self._view, pod)
+            is_pdb_final = not pod.is_released and drain.is_eviction_blocked(self._view, pod)
             if move.action is MoveAction.EVICT or is_pdb_final:
                 continue
             ctx = self._get_context()
@@ -240,23 +244,20 @@ class _GroupDrain:
 
     def _hold(self, uid: str, move: PodMove) -> PodFate:
         view, pod = self._view, self._cluster.get_old(uid)
-        is_pdb = move.action is MoveAction.EVICT or move.reason is Reason.PDB_BLOCKED
-        if is_pdb := is_pdb and _is_held_by_pdb(view, pod):
+        is_left_to_pdb = move.action is MoveAction.EVICT or move.reason is Reason.PDB_BLOCKED
+        is_held_by_pdb = is_left_to_pdb and drain.is_eviction_blocked(view, pod)
+        if is_held_by_pdb:
             hold = drain.explain_pdb_block(view, pod, drain.get_pdbs(view, pod))
         else:
             ctx = self._get_context()
             hold = Message(answer.describe_hold(ctx, pod, move), move.remedy)
-        return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_pdb)
+        return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_held_by_pdb)
 
 
-def is_covered(setting: DrainSetting, pod: Pod) -> bool:
-    """Return whether the API server asks the webhook, and the webhook asks the table."""
-    if setting.scope.is_manual:
+def is_covered(scenario: DrainScenario, pod: Pod) -> bool:
+    """Return whether the API server calls the webhook, and the webhook applies the table."""
+    if scenario.scope.is_manual:
         return True
-    namespace = setting.view.get(kinds.NAMESPACES, pod.namespace)
+    namespace = scenario.view.get(kinds.NAMESPACES, pod.namespace)
     is_left_out = namespace and namespace.metadata.labels.get(names.WEBHOOK) == names.FALSE
-    return not is_left_out and setting.drainer is not None
-
-
-def _is_held_by_pdb(view: View, pod: Pod) -> bool:
-    return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return not is_left_out and scenario.drainer is not None

@@ -238,7 +238,7 @@ class Placer:
         return any(all(size.get(key, 0) <= left for key, left in remaining) for size in sizes)
 
     def _has_free_domain(self, node: Node, pod: Pod) -> bool:
-        """Return whether the pool has a zone, or such, from which no anti-affinity bars the pod."""
+        """Return whether the pool has a topology domain that the pod's anti-affinity allows."""
         cache = self._cache
         for term in required_anti_affinity(pod, self._view):
             if term.key != names.HOSTNAME:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.impact import findings, node_drain, timing
-from unmoor.analysis.impact.controllers import DrainSetting, add_stand_in_nodes
+from unmoor.analysis.impact.controllers import DrainScenario, add_stand_in_nodes
 from unmoor.analysis.impact.node_drain import GroupDrainer, PodFate
 from unmoor.analysis.impact.placement import Placer
 from unmoor.analysis.impact.projection import DrainProjection
@@ -18,10 +18,10 @@ from unmoor.analysis.impact.schema import (
     NodeDrainTime,
     NodeImpact,
     Outcome,
-    Problem,
     Scope,
     Totals,
     WorkloadImpact,
+    WorkloadProblem,
 )
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
@@ -34,7 +34,7 @@ from unmoor.policy.drain import drainers
 from unmoor.policy.pod_moves.successor import Successors
 
 
-class WorkloadName(NamedTuple):
+class WorkloadKey(NamedTuple):
     """It sorts by namespace and name."""
 
     namespace: str
@@ -48,8 +48,8 @@ class WorkloadName(NamedTuple):
 class DrainOutcome(NamedTuple):
     """The drain of one node in one of the two cases."""
 
-    fates: dict[WorkloadName, list[PodFate]]
-    problems: dict[WorkloadName, list[Problem]]
+    fates: dict[WorkloadKey, list[PodFate]]
+    problems: dict[WorkloadKey, list[WorkloadProblem]]
 
     @property
     def time(self) -> NodeDrainTime:
@@ -63,7 +63,7 @@ class NodePrediction(NamedTuple):
     """``ready`` has the ready pods of each of the node's workloads before the drain."""
 
     node: str
-    ready: dict[WorkloadName, int]
+    ready: dict[WorkloadKey, int]
     without_unmoor: DrainOutcome
     with_unmoor: DrainOutcome
 
@@ -87,7 +87,7 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
     for node in filter(None, map(source.node, scope.nodes)):
         evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
         placements, cordoned = placer.place(node, evicted), _cordon(node, scope)
-        setting = DrainSetting(
+        scenario = DrainScenario(
             view=projection,
             source=source,
             moment=moment,
@@ -99,9 +99,9 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
             scope=scope,
         )
         with projection.temporarily():
-            projection.write(setting.node)
-            add_stand_in_nodes(setting)
-            prediction = _predict_node(drainer, setting, evicted)
+            projection.write(scenario.node)
+            add_stand_in_nodes(scenario)
+            prediction = _predict_node(drainer, scenario, evicted)
         yield prediction
         for pod in evicted:
             if target := placements[pod.uid].node:
@@ -116,42 +116,42 @@ def _cordon(node: Node, scope: Scope) -> Node:
 
 
 def _predict_node(
-    drainer: GroupDrainer, setting: DrainSetting, evicted: Sequence[Pod]
+    drainer: GroupDrainer, scenario: DrainScenario, evicted: Sequence[Pod]
 ) -> NodePrediction:
-    view = setting.view
+    view = scenario.view
     owners = {pod.uid: _name_workload(view, pod) for pod in evicted}
-    drained = [drainer.drain(setting, group) for group in node_drain.group_pods(view, evicted)]
+    drained = [drainer.drain(scenario, group) for group in node_drain.group_pods(view, evicted)]
 
     def sum_up(*, has_webhook: bool) -> DrainOutcome:
-        fates = defaultdict[WorkloadName, list[PodFate]](list)
+        fates = defaultdict[WorkloadKey, list[PodFate]](list)
         for without, protected in drained:
             for fate in protected if has_webhook else without:
                 fates[owners[fate.pod.uid]].append(fate)
         problems = {
-            name: findings.list_problems(setting, own, has_webhook=has_webhook)
+            name: findings.list_problems(scenario, own, has_webhook=has_webhook)
             for name, own in fates.items()
         }
         return DrainOutcome(fates, problems)
 
     samples = {owners[pod.uid]: pod for pod in evicted}
-    ready = {name: node_drain.count_ready(setting.source, pod) for name, pod in samples.items()}
+    ready = {name: node_drain.count_ready(scenario.source, pod) for name, pod in samples.items()}
     return NodePrediction(
-        setting.node.name, ready, sum_up(has_webhook=False), sum_up(has_webhook=True)
+        scenario.node.name, ready, sum_up(has_webhook=False), sum_up(has_webhook=True)
     )
 
 
-def _name_workload(view: View, pod: Pod) -> WorkloadName:
+def _name_workload(view: View, pod: Pod) -> WorkloadKey:
     if workload := node_drain.get_workload(view, pod):
-        return WorkloadName(workload.namespace, workload.name, workload.kind)
+        return WorkloadKey(workload.namespace, workload.name, workload.kind)
     owner = pod.metadata.declared_controller
     if owner is None:
-        return WorkloadName(pod.namespace, pod.name, "Pod")
-    return WorkloadName(pod.namespace, owner.name, owner.qualified_kind)
+        return WorkloadKey(pod.namespace, pod.name, "Pod")
+    return WorkloadKey(pod.namespace, owner.name, owner.qualified_kind)
 
 
 def summarize(predictions: Sequence[NodePrediction], scope: Scope) -> Impact:
     """The times of the nodes include the workloads of all namespaces."""
-    by_workload = defaultdict[WorkloadName, list[NodePrediction]](list)
+    by_workload = defaultdict[WorkloadKey, list[NodePrediction]](list)
     for prediction in predictions:
         for name in prediction.ready:
             if not scope.namespaces or name.namespace in scope.namespaces:
@@ -173,7 +173,7 @@ def summarize(predictions: Sequence[NodePrediction], scope: Scope) -> Impact:
     )
 
 
-def _summarize_workload(name: WorkloadName, nodes: Sequence[NodePrediction]) -> WorkloadImpact:
+def _summarize_workload(name: WorkloadKey, nodes: Sequence[NodePrediction]) -> WorkloadImpact:
     ready = nodes[0].ready[name]
     return WorkloadImpact(
         kind=name.kind,
@@ -185,12 +185,12 @@ def _summarize_workload(name: WorkloadName, nodes: Sequence[NodePrediction]) -> 
     )
 
 
-def merge_outcomes(name: WorkloadName, ready: int, drains: Iterable[DrainOutcome]) -> Outcome:
+def merge_outcomes(name: WorkloadKey, ready: int, drains: Iterable[DrainOutcome]) -> Outcome:
     def count_fewest(drain: DrainOutcome) -> int:
         return min([ready, *(fate.ready_after for fate in drain.fates[name] if not fate.hold)])
 
     worst_first = sorted(drains, key=count_fewest)
-    by_harm = defaultdict[Harm, list[Problem]](list)
+    by_harm = defaultdict[Harm, list[WorkloadProblem]](list)
     for problem in (problem for drain in worst_first for problem in drain.problems[name]):
         by_harm[problem.harm].append(problem)
     if Harm.DOWN in by_harm:

@@ -15,7 +15,7 @@ from unmoor.policy.drain.waits import Waits
 
 
 class DrainProjection(View):
-    """The cluster as a process sees it that only answers the eviction webhook."""
+    """The view that a process with ``--mode webhook`` would have."""
 
     _alias_sources = frozenset()
     """A cordon changes no label, so the aliases of a large cluster are learned only once."""

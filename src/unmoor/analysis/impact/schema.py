@@ -43,7 +43,7 @@ class _Part(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     pass
 
 
-class Problem(_Part, frozen=True, kw_only=True):
+class WorkloadProblem(_Part, frozen=True, kw_only=True):
     """One harm, with the nodes whose drains cause it. ``cause`` describes the worst of them."""
 
     harm: Harm
@@ -56,7 +56,7 @@ class Outcome(_Part, frozen=True, kw_only=True):
     """What all drains together do to a workload. The worst problem comes first."""
 
     fewest_ready: int
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[WorkloadProblem, ...] = ()
 
     def has(self, harm: Harm) -> bool:
         return any(problem.harm is harm for problem in self.problems)

@@ -32,7 +32,7 @@ from unmoor.policy.webhook.held_drains import HeldDrain
 
 
 class DrainBlocker(NamedTuple):
-    """A pod for which the drain of its node waits. The message stands on its own."""
+    """A pod for which the drain of its node waits. The message needs no context."""
 
     pod: Pod
     message: Message

@@ -32,7 +32,7 @@ def bypass_pdbs(view: View, options: DrainOptions, plan: DrainPlan, moment: Mome
     if not options.is_forced or options.postpones_deletions:
         return plan
     urgent = (pod for pod in plan.to_evict if options.deadline.is_urgent(pod, moment.wall))
-    held = {p.uid: p for p in urgent if drain.is_blocked_by_pdbs(p, drain.get_pdbs(view, p))}
+    held = {p.uid: p for p in urgent if drain.is_eviction_blocked(view, p)}
     return replace(
         plan,
         to_evict=tuple(pod for pod in plan.to_evict if pod.uid not in held),

@@ -19,7 +19,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import pdb_bypass
-from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
+from unmoor.policy.drain.drain import is_eviction_blocked
 from unmoor.policy.pod_moves import (
     client_waits,
     decision,
@@ -106,7 +106,7 @@ def _get_move_order(view: View, pod: Pod) -> tuple[bool, bool]:
     A pod that its PDB holds must not take the turn of a replica that could go.
     """
     surges = surge_eligibility.will_surge(view, pod)
-    return not (surges or pod.is_released), is_blocked_by_pdbs(pod, get_pdbs(view, pod))
+    return not (surges or pod.is_released), is_eviction_blocked(view, pod)
 
 
 def _release(ctx: MoveContext, method: Method, pod: Pod) -> Step[Memory]:
@@ -149,7 +149,7 @@ def _must_restore(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
         will_go = surge_eligibility.may_fall_back(view, pod) or patience.is_hard_end_near(ctx, pod)
         return will_go and surge_undo.must_restore_before_eviction(view, pod, ctx.moment)
     # After a scale to zero, no further ready pod will make the PDB allow the eviction.
-    is_held = not surge.get_desired(view, pod) and surge_undo.is_blocked_by_pdbs(view, pod)
+    is_held = not surge.get_desired(view, pod) and is_eviction_blocked(view, pod)
     return is_held and surge.find_adopter(view, pod) is not None
 
 

@@ -20,6 +20,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers
+from unmoor.policy.drain.drain import is_eviction_blocked
 from unmoor.policy.pod_moves import (
     availability,
     decision,
@@ -27,7 +28,6 @@ from unmoor.policy.pod_moves import (
     surge_start,
     surge_timeout,
 )
-from unmoor.policy.pod_moves.surge_undo import is_blocked_by_pdbs
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.policy.webhook import external_drain
@@ -87,7 +87,7 @@ def _move_pods(view: View, node: Node, memory: Memory | None, moment: Moment) ->
 
 def _is_being_evicted(view: View, pod: Pod, moment: Moment) -> bool:
     """A PDB may refuse an admitted eviction until the pod is restored."""
-    return availability.is_being_evicted(view, pod, moment) and not is_blocked_by_pdbs(view, pod)
+    return availability.is_being_evicted(view, pod, moment) and not is_eviction_blocked(view, pod)
 
 
 def _surge(ctx: MoveContext, awaited: Iterable[Pod], memory: Memory) -> Step[Memory]:
@@ -142,5 +142,5 @@ def _should_continue(ctx: MoveContext, pod: Pod) -> bool:
         return False
     move = decision.decide(ctx, pod)
     # A PDB counts the new pod a moment after it has become ready.
-    awaits_pdb = move.reason is Reason.SURGING and is_blocked_by_pdbs(view, pod)
+    awaits_pdb = move.reason is Reason.SURGING and is_eviction_blocked(view, pod)
     return move.action is MoveAction.WAIT or awaits_pdb

@@ -64,13 +64,13 @@ def is_surged_by_webhook(pod: Pod) -> bool:
 def build_departure(
     view: View, pod: Pod, attempts: EvictionAttempts | None, moment: Moment, *, is_evicted: bool
 ) -> MoveRecord | None:
-    """Return None if no drain has moved the pod, or if the unmoor that moved it has the record."""
+    """Return None if no drain has moved the pod, or if unmoor has moved and recorded it itself."""
     if attempts and not attempts.is_current(moment):
         attempts = None
     node = view.node(pod.node_name)
     if node is None or pod.is_terminal or pod.is_daemon_or_static or pod.has_surge_target:
         return None
-    # A rollout or a scale-down deletes pods too. Only a refused client is known to want this one.
+    # A rollout or a scale-down deletes pods too. Only an earlier refusal points to a drain.
     if not (is_evicted or (attempts and attempts.refused_at)):
         return None
     if is_evicted and attempts and attempts.request.is_from_unmoor:

@@ -299,6 +299,11 @@ def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
     return any(is_pdb_exhausted(pdb, pod) for pdb in pdbs)
 
 
+def is_eviction_blocked(view: View, pod: Pod) -> bool:
+    """Return whether the pod's own PDBs would reject its eviction now."""
+    return is_blocked_by_pdbs(pod, get_pdbs(view, pod))
+
+
 def describe_pdb_block(view: View, pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
     return str(explain_pdb_block(view, pod, pdbs))
 

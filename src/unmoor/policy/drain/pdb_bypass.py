@@ -26,7 +26,7 @@ def is_needed(view: View, pod: Pod) -> bool:
     node = view.node(pod.node_name)
     if node is None or not rollout_deadline.is_enforced_in_drain(view, node):
         return False
-    return is_allowed(view, pod) and drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    return is_allowed(view, pod) and drain.is_eviction_blocked(view, pod)
 
 
 def is_exempt(view: View, pod: Pod) -> bool:

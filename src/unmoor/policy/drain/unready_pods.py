@@ -120,7 +120,7 @@ def will_recover(view: View, node: Node, pdb: PodDisruptionBudget, moment: Momen
     if has_own_drain and drain.get_allowed_duration_s(view, node, moment) is not None:
         return False
     unready = _list_selected(view, node, pdb)
-    moved = sum(not drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod)) for pod in unready)
+    moved = sum(not drain.is_eviction_blocked(view, pod) for pod in unready)
     return moved > 0 and pdb.status.current_healthy + moved > pdb.status.desired_healthy
 
 

@@ -12,7 +12,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import forced_drain, voluntary_drain, waits
-from unmoor.policy.drain.drain import get_pdbs, is_blocked_by_pdbs
+from unmoor.policy.drain.drain import is_eviction_blocked
 from unmoor.policy.drain.drainers import Patience
 from unmoor.policy.holds import held_drains as command_drains
 from unmoor.policy.pod_moves import patience
@@ -67,7 +67,7 @@ def _is_ending(ctx: MoveContext, pod: Pod) -> bool:
     if patience.is_hard_end_near(_look_ahead(ctx, period_s or 0), pod):
         return True
     length_s = patience.get_length_s(ctx, pod)
-    if length_s == inf or is_blocked_by_pdbs(pod, get_pdbs(view, pod)):
+    if length_s == inf or is_eviction_blocked(view, pod):
         return False
     return patience.has_ended(_look_ahead(ctx, length_s), pod) or (
         patience.has_ended_for_row_6(_look_ahead(ctx, 0), pod)

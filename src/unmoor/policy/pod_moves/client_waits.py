@@ -17,7 +17,7 @@ def record(ctx: MoveContext, pod: Pod, move: PodMove) -> dict[str, Wait]:
     if (floor := get_workload_floor(view, pod)) is None:
         return {}
     wait = ctx.get_wait(pod)
-    is_held_by_pdb = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    is_held_by_pdb = drain.is_eviction_blocked(view, pod)
     restarts = [
         wait.restarted_at or wait.since,
         move_clock.get_progress_time(view, pod, ctx.moment),

@@ -49,7 +49,7 @@ def find_obstacle(view: View, pod: Pod, moment: Moment, leaving: Container[str] 
         return f"{workload} would have no serving replica on another node"
     if surge_eligibility.decide(view, pod) is not None:
         return "it should surge"
-    is_blocked = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    is_blocked = drain.is_eviction_blocked(view, pod)
     return "its PDB allows no eviction" if is_blocked else None
 
 

@@ -1,4 +1,4 @@
-"""The surges that only make a drain as fast as the Deployment's own rolling update.
+"""Decides on the surges that only make a drain as fast as the Deployment's own update.
 
 A Deployment of 8 can spare two pods, and has a ``maxSurge`` of two. So two pods are evicted, and
 two more are released. Each new pod that becomes available lets a released pod go, oldest first,
@@ -44,7 +44,7 @@ def decide(ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove | None:
         return None
     if _can_start(ctx, pod, check, deployment):
         return PodMove(MoveAction.SURGE)
-    is_held_by_pdb = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    is_held_by_pdb = drain.is_eviction_blocked(view, pod)
     if not check.holds or is_held_by_pdb or not _list_waiting(view, deployment, ctx.moment):
         return None
     cause = f"pod {'/'.join(pod.key)} waits for its turn, after the pods that are surging"
@@ -120,7 +120,7 @@ def _can_start(ctx: MoveContext, pod: Pod, check: FloorCheck, deployment: Deploy
         return False
     if surge_rejections.has_problem(view, pod, moment) or _has_failed(view, pod, deployment):
         return False
-    # A further pod would only share the fate of those that cannot start.
+    # A further pod would fail like those that cannot start.
     unready = check.floor.workload.list_unready(view)
     if check.replicas.counts[ReplicaState.BROKEN] or any(
         other.is_unschedulable or workload_health.has_error(other)

@@ -413,7 +413,7 @@ def must_surge(view: View, pod: Pod) -> bool:
     if not depends_on_surge(view, pod):
         return False
     if is_marked_best_effort(view, pod):
-        return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+        return drain.is_eviction_blocked(view, pod)
     return True
 
 

@@ -192,7 +192,7 @@ def describe_remedy(view: View, pod: Pod) -> str:
     if CONFIG_ERROR in errors:
         return "fix the Secret or the ConfigMap that the new pod needs"
     deployment = deployments.get_deployment(view, pod) or pod
-    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    is_held = drain.is_eviction_blocked(view, pod)
     return (
         "fix the new pod; if it can start only once the old one has stopped, "
         f"{'relax its PDB, and ' if is_held else ''}run "

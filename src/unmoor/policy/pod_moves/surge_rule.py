@@ -137,7 +137,7 @@ def _has_opted_out(view: View, pod: Pod) -> bool:
     owner = surge.find_adopter(view, pod)
     if not workload_health.is_opted_out(view, pod, owner) or surge.is_replaced(view, pod):
         return False
-    is_held = drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
+    is_held = drain.is_eviction_blocked(view, pod)
     return not (is_held or surge_eligibility.is_requested(view, pod))
 
 

@@ -86,7 +86,7 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
         return UndoStep(UndoAction.KEEP, pod, cause)
     if refusal := _describe_refusal(view, pod, pod, moment):
         return _evict_once_replaced(view, pod, moment, f"it cannot be restored {refusal}")
-    is_scaled_to_zero = not surge.get_desired(view, pod) and is_blocked_by_pdbs(view, pod)
+    is_scaled_to_zero = not surge.get_desired(view, pod) and drain.is_eviction_blocked(view, pod)
     if is_scaled_to_zero or _is_recreated(view, pod, adopter):
         # The ReplicaSet deletes it, as it would have without the surge.
         return UndoStep(UndoAction.RESTORE, pod)
@@ -169,10 +169,6 @@ def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
     return is_waiting and not surge_timeout.is_late(view, pod, moment)
 
 
-def is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
-    return drain.is_blocked_by_pdbs(pod, drain.get_pdbs(view, pod))
-
-
 def _is_recreated(view: View, pod: Pod, adopter: ReplicaSet) -> bool:
     """``Recreate`` waits for the old pods to stop, but only for those that a ReplicaSet owns."""
     deployment = deployments.get_deployment(view, pod)
@@ -186,7 +182,7 @@ def can_evict_now(view: View, pod: Pod, moment: Moment) -> bool:
         return False
     if is_protected(view, pod, moment) or surge_spread.find_misplaced(view, pod):
         return False
-    if is_blocked_by_pdbs(view, pod) or surge_eligibility.find_forbidding_pdb(view, pod):
+    if drain.is_eviction_blocked(view, pod) or surge_eligibility.find_forbidding_pdb(view, pod):
         return False
     # A restoration whose response was lost may have been applied. The ReplicaSet then deletes the
     # successor, so an eviction would take the second pod.

@@ -12,7 +12,12 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, reclaim, voluntary_drain
-from unmoor.policy.drain.drain import describe_pdb_block, get_pdbs, is_blocked_by_pdbs
+from unmoor.policy.drain.drain import (
+    describe_pdb_block,
+    get_pdbs,
+    is_blocked_by_pdbs,
+    is_eviction_blocked,
+)
 from unmoor.policy.drain.waits import Waits
 from unmoor.policy.pod_moves import (
     client_waits,
@@ -145,7 +150,7 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> s
         reserved_s = min(pod.grace_s, drain.max_grace_s) + reclaim.MARGIN_S
         end = add_seconds(ctx.moment.wall, drain.left_s - reserved_s)
         remedy += f", until {rfc3339(end)} at most"
-    if is_blocked_by_pdbs(pod, get_pdbs(view, pod)):
+    if is_eviction_blocked(view, pod):
         return remedy
     return f"{remedy}, or {escape}"
 

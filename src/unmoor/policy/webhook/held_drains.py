@@ -10,7 +10,7 @@ from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers, waits
-from unmoor.policy.drain.drain import explain_pdb_block, get_pdbs, is_blocked_by_pdbs
+from unmoor.policy.drain.drain import explain_pdb_block, get_pdbs, is_eviction_blocked
 from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.pod_moves import decision, floor_waits, move_clock
 from unmoor.policy.pod_moves.floor import get_workload_floor
@@ -90,7 +90,7 @@ def explain(
     escape = drainers.describe_opt_out(drain.node) if has_webhook else _IGNORE_FLOORS
     pods = pick_one_per_workload(view, drain.held)
     if not has_webhook:
-        pods = [pod for pod in pods if _is_blocked_by_pdbs(view, pod) or not _may_go(ctx, pod)]
+        pods = [pod for pod in pods if is_eviction_blocked(view, pod) or not _may_go(ctx, pod)]
     found = ((pod, *_explain_pod(ctx, pod, escape)) for pod in pods)
     return [(pod, message) for pod, _, message in sorted(found, key=lambda entry: not entry[1])]
 
@@ -108,7 +108,7 @@ def _explain_pod(ctx: MoveContext, pod: Pod, escape: str) -> tuple[bool, Message
     view, move = ctx.view, decision.decide(ctx, pod)
     is_allowed = move.action is MoveAction.EVICT
     is_left_to_pdb = is_allowed or (move.reason is Reason.PDB_BLOCKED and not move.remedy)
-    if is_left_to_pdb and _is_blocked_by_pdbs(view, pod):
+    if is_left_to_pdb and is_eviction_blocked(view, pod):
         return True, explain_pdb_block(view, pod, get_pdbs(view, pod))
     if is_allowed:
         cause = f"pod {'/'.join(pod.key)} may go at the client's next attempt"
@@ -120,10 +120,6 @@ def _explain_pod(ctx: MoveContext, pod: Pod, escape: str) -> tuple[bool, Message
 
 def _may_go(ctx: MoveContext, pod: Pod) -> bool:
     return decision.decide(ctx, pod).action is MoveAction.EVICT
-
-
-def _is_blocked_by_pdbs(view: View, pod: Pod) -> bool:
-    return is_blocked_by_pdbs(pod, get_pdbs(view, pod))
 
 
 def is_drained_by_client(view: View, node: Node) -> bool:

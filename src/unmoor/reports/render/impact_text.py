@@ -2,7 +2,14 @@
 
 from collections.abc import Iterator, Sequence
 
-from unmoor.analysis.impact.schema import Harm, Impact, Outcome, Problem, Totals, WorkloadImpact
+from unmoor.analysis.impact.schema import (
+    Harm,
+    Impact,
+    Outcome,
+    Totals,
+    WorkloadImpact,
+    WorkloadProblem,
+)
 from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.reports.render.reports import wrap
@@ -51,7 +58,7 @@ def format_forecast(impact: Impact, *, has_unmoor: bool) -> Iterator[str]:
     )
 
 
-def _list_problems(workload: WorkloadImpact) -> tuple[Problem, ...]:
+def _list_problems(workload: WorkloadImpact) -> tuple[WorkloadProblem, ...]:
     return workload.without_unmoor.problems + workload.with_unmoor.problems
 
 
@@ -98,11 +105,11 @@ def _explain(outcomes: Sequence[Outcome]) -> Iterator[str]:
     worst = min((*first, *remaining), key=lambda problem: problem.harm.rank)
     if all(problem.harm is not worst.harm for problem in remaining):
         yield worst.cause
-    told: list[str] = []
+    shown: list[str] = []
     for problem in remaining:
-        is_repeated = any(problem.cause in cause for cause in told)
+        is_repeated = any(problem.cause in cause for cause in shown)
         if not is_repeated and (worst.harm.is_minor or not problem.harm.is_minor):
-            told.append(problem.cause)
+            shown.append(problem.cause)
             yield problem.cause
             if problem.remedy:
                 yield f"fix: {problem.remedy}"
@@ -118,7 +125,7 @@ def _format_times(impact: Impact, cases: dict[str, Totals]) -> Iterator[str]:
         without = ", not counting those that are blocked" if is_partial else ""
         yield from wrap("", f"Draining {subject} takes {', and '.join(times)}{without}.")
     else:
-        for (_, totals), time in zip(cases.items(), times, strict=True):
+        for totals, time in zip(cases.values(), times, strict=True):
             if len(totals.blocked_nodes) < len(nodes):
                 yield from wrap("", f"Draining {subject} takes {time}.")
     for case, totals in cases.items():
