@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.sim.judged_cluster import LATENCY_S, JudgedCluster
+from tests.support.sim.judged_cluster import LATENCY_S, READY, JudgedCluster
 from unmoor.model import names
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.sim.invariants.judge.blocked import BlockedDrainChecker, list_blocked
@@ -241,6 +241,20 @@ def test_max_wait_takes_no_pod_to_a_template_on_which_none_starts(labels, row):
     cluster.evict("p0")
     cluster.add_pod("p0")
     cluster.wait(72 * HOUR)
+
+    assert cluster.evict("p1") == row
+
+
+@pytest.mark.parametrize(("is_deadlocked", "row"), [("True", 6), ("False", None)])
+def test_a_requested_replacement_is_a_repair_only_if_the_node_matches_a_rule(is_deadlocked, row):
+    cluster = JudgedCluster("Cluster", "aaaaa")
+    rules = '[{"type": "KernelDeadlock", "status": "True", "for": "1m"}]'
+    cluster.write("NodePool", "", metadata={"annotations": {names.REPAIR: rules}})
+    status = {"conditions": [READY, {"type": "KernelDeadlock", "status": is_deadlocked}]}
+    cluster.write("Node", "a", metadata={"annotations": {names.REPLACE: "true"}}, status=status)
+    cluster.start_command("repair")
+    cluster.evict("p0")
+    cluster.wait(10 * MINUTE)
 
     assert cluster.evict("p1") == row
 

@@ -127,20 +127,20 @@ class RepairInvariant(WriteInvariant):
 
 
 def is_unhealthy_or_requested(truth: GroundTruth, node: JSON) -> bool:
-    return _is_unhealthy(truth, node) or get_annotations(node).get(names.REPLACE) == names.TRUE
+    is_requested = get_annotations(node).get(names.REPLACE) == names.TRUE
+    return is_requested or _matches_rule(node, truth.node_pool_for(node))
 
 
-def is_for_unhealthy_node(truth: GroundTruth, node: JSON, command: JSON) -> bool:
+def is_for_unhealthy_node(command: JSON, node: JSON, pool: JSON | None) -> bool:
     """Return whether the command is a repair, other than ``unmoor replace`` of a healthy node."""
     annotations = get_annotations(node)
     is_down = not has_condition(node, "Ready") or names.STATUS_CHECK_FAILED in annotations
     is_requested = annotations.get(names.REPLACE) == names.TRUE
-    return _is_repair(command) and (not is_requested or is_down or _is_unhealthy(truth, node))
+    return _is_repair(command) and (not is_requested or is_down or _matches_rule(node, pool))
 
 
-def _is_unhealthy(truth: GroundTruth, node: JSON) -> bool:
-    pool = truth.node_pool_for(node) or {"metadata": {}}
-    rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]"))
+def _matches_rule(node: JSON, pool: JSON | None) -> bool:
+    rules = json.loads(get_annotations(pool).get(names.REPAIR, "[]")) if pool else []
     conditions = {(c["type"], c["status"]) for c in get_status(node).get("conditions") or ()}
     return any((rule["type"], rule["status"]) in conditions for rule in rules)
 
@@ -161,7 +161,7 @@ def may_delete_pod(history: CommandHistory, node: JSON, pod: JSON) -> bool:
     draining_s = truth.time_s() - min(starts) + 2 * tolerances.skew_s + 1
     is_overdue = draining_s >= (history.grace_period_s(node) or inf)
     lacks_pods = all(pdb.get("currentHealthy", 0) < pdb.get("expectedPods", 0) for pdb in pdbs)
-    if is_overdue and lacks_pods and _is_unhealthy(truth, node):
+    if is_overdue and lacks_pods and _matches_rule(node, truth.node_pool_for(node)):
         return True
     if has_condition(pod, "Ready"):
         return False

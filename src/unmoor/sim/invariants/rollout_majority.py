@@ -104,7 +104,7 @@ class RolloutMajorityInvariant(WriteInvariant):
 
     def _has_drain_failed(self, node: JSON, command: JSON, pod: JSON) -> bool:
         history = self._history
-        if repair.is_for_unhealthy_node(self._truth, node, command):
+        if repair.is_for_unhealthy_node(command, node, self._truth.node_pool_for(node)):
             return True
         if _has_replica_returned(history, node, command, pod):
             return True

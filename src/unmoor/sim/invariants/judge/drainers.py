@@ -20,10 +20,12 @@ from unmoor.sim.invariants.ground_truth import (
     is_deleting,
     list_drained,
     name_of,
+    pool_name,
 )
 from unmoor.sim.invariants.judge.objects import get_condition, get_labels, parse_time
 from unmoor.sim.invariants.judge.timeline import Timeline, is_cordoned
 from unmoor.sim.invariants.methods import command_method, is_cost_driven, is_eventual
+from unmoor.sim.invariants.repair import is_for_unhealthy_node
 
 NOTICE_S = 120.0
 STOP_MARGIN_S = 15.0
@@ -129,7 +131,8 @@ def _find_drainer(
     is_karpenters = has_taint(node, names.KARPENTER_DISRUPTED)
     if command and is_cost_driven(command):
         return Drainer.CONSOLIDATION
-    if command and command_method(command) == "repair" and not _is_only_requested(node):
+    pool = timeline.objects.get("NodePool", pool_name(node))
+    if command and is_for_unhealthy_node(command, node, pool):
         return Drainer.REPAIR
     if _is_standalone(claims) and is_deleting(node):
         return Drainer.DELETION
@@ -146,13 +149,6 @@ def _find_drainer(
 
 def _is_standalone(claims: list[JSON]) -> bool:
     return any(names.MANAGED_BY in get_annotations(claim) for claim in claims)
-
-
-def _is_only_requested(node: JSON) -> bool:
-    """``unmoor replace`` does not make a node count as unhealthy."""
-    annotations = get_annotations(node)
-    is_down = not has_condition(node, "Ready") or names.STATUS_CHECK_FAILED in annotations
-    return annotations.get(names.REPLACE) == names.TRUE and not is_down
 
 
 def _list_due_times(node: JSON, claims: list[JSON], drainer: Drainer) -> Iterator[float]:
