@@ -666,9 +666,16 @@ spec:
                         cause:
                           description: Human-readable cause.
                           type: string
+                        client:
+                          description: The user whose eviction the webhook admitted.
+                          type: string
                         command:
                           description: Name of the Disruption.
                           type: string
+                        heldSeconds:
+                          description: How long the webhook held the pod.
+                          format: int64
+                          type: integer
                         method:
                           description: Machine-readable cause.
                           type: string

@@ -326,6 +326,8 @@ def _pod_moves_schema() -> JSON:
         command=schema.string("Name of the Disruption."),
         overridden=schema.array_type(schema.string(), "The protections that gave way."),
         overriddenBy=schema.string("The deadline or action to which they gave way."),
+        client=schema.string("The user whose eviction the webhook admitted."),
+        heldSeconds=schema.integer("How long the webhook held the pod."),
     )
     return schema.object_type(
         "The pods that the command has moved.",
