@@ -139,7 +139,7 @@ def _add_obstacle(
         remedy = "add a replica, or drain its node when it may be down"
         return f"{cause}, and a {workload.kind} cannot surge", remedy
     obstacle = surge_refusals.find_refusal(view, pod) or fate.move.cause or "it is annotated so"
-    return f"{cause}, and cannot surge: {obstacle}", "add a replica, or let it surge"
+    return f"{cause}, and it cannot surge: {obstacle}", "add a replica, or let it surge"
 
 
 def _check_work(view: View, pods: Sequence[Pod]) -> Iterator[_Finding]:

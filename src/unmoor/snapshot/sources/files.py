@@ -47,7 +47,8 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
     if not inventory and not inventory.listed:
         summary = (
             f"{inventory.source} contains no nodes, pods or other usable objects; create a dump "
-            "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`"
+            "with `unmoor dump`, or "
+            "`kubectl get nodes,pods,ns,pdb,ds,rs,deploy,sts,jobs,pvc,pv -A -o json`"
         )
         first, *rest = (*map(str, inventory.skipped[:5]), summary)  # The cause comes first.
         raise Failure(first, rest)
