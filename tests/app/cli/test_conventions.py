@@ -102,6 +102,22 @@ def test_overview_lists_every_command_once_and_the_everyday_ones_first() -> None
     assert "run" in first
 
 
+@pytest.mark.parametrize(
+    ("question", "command"),
+    [
+        ("would hurt", "impact"),
+        ("how long", "impact"),
+        ("drain hangs", "explain"),
+        ("pod moved", "explain"),
+        ("patch nodes", "drain"),
+    ],
+)
+def test_the_overview_leads_from_a_question_to_its_command(question: str, command: str) -> None:
+    lines = invoke("--help")[1].splitlines()
+
+    assert [line.split()[0] for line in lines if question in line] == [command]
+
+
 def test_the_help_of_plan_lists_every_option_once_and_the_usual_ones_first() -> None:
     _, out, _ = invoke("plan", "--help")
 

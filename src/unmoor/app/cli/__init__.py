@@ -26,7 +26,7 @@ from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
 __all__ = ["main"]
 
 COMMANDS = {
-    "impact": "Show what draining each node would do to each workload.",
+    "impact": "Show what draining nodes would hurt, and how long it would take.",
     "plan": "Show which nodes can be removed, the savings and the blockers.",
     "run": "Run the controller, beside Karpenter or in its place.",
     "adopt": "Take over the disruption of NodePools from Karpenter.",
@@ -36,11 +36,11 @@ COMMANDS = {
     "resume": "End a pause, and show what still holds disruption.",
     "rollout": "Follow the replacement of drifted nodes, or end its halt.",
     "dump": "Save a cluster to a small file, optionally anonymized.",
-    "explain": "Explain why a node is kept or removed, or a pod is pending.",
+    "explain": "Say why a node stays, a drain hangs, or a pod moved or is Pending.",
     "check": "Find configuration that blocks or harms node disruption.",
-    "history": "List past commands with predicted and actual savings.",
+    "history": "List past commands with their savings, or the pods that moved.",
     "report": "Compare cost, evictions and downtime before and after adoption.",
-    "drain": "Drain nodes of any cluster, keeping workloads available.",
+    "drain": "Drain or patch nodes of any cluster, keeping workloads available.",
     "replace": "Ask the controller to replace a node, with every protection.",
     "rescue": "Fail over the pods and volumes of a powered-off node.",
     "power": "Show the power state that a fencing plug-in reports.",
@@ -144,7 +144,7 @@ class _LazyGroup(click.Group):
 def main() -> None:
     """Remove and replace Kubernetes nodes safely, and only when it is worthwhile.
 
-    Try `unmoor plan --sample`, which needs no cluster. Each command has --help.
+    Without a cluster, try `unmoor impact --sample`. Each command has --help.
     """
     # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

@@ -39,9 +39,10 @@ MAX_SECOND_READ_DELAY_S = 15.0
 def status(source: SourceOptions, edits: tuple[str, ...], output: str, *, shows_all: bool) -> None:
     """Show what unmoor is doing, and why nothing is happening. Read-only.
 
-    Problems come first, each with its cause: pods that stay Pending, workloads below their floor,
-    failed launches, nodes that are down or make no progress, and ignored settings. Then follow the
-    owner of each pool, the running commands, the holds with their remedies, and the controller.
+    Problems come first, each with its cause: drains that hang, whoever runs them, pods that stay
+    Pending, workloads below their floor, failed launches, nodes that are down or make no progress,
+    and ignored settings. Then follow the owner of each pool, the running commands, the holds with
+    their remedies, and the controller.
 
     It does not show where pods would go or what that would save: `unmoor explain node/NAME`
     and `unmoor plan` do. It exits with 0 whatever it finds, unless it cannot read the nodes.
