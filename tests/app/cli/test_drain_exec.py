@@ -104,6 +104,7 @@ async def test_a_dry_run_checks_the_room_of_each_node_alone(cluster, tmp_path):
     assert code == 0
     assert lines.count("  would run the command, wait for its reboot, and uncordon it") == 2
     assert lines[-2].startswith("Draining the 2 nodes one by one takes about ")
+    assert lines[-1] == "The forecast omits the command, and the waits that follow it."
     assert not (tmp_path / "ran").exists()
     assert get_state(cluster, "a") == (False, None)
 

@@ -278,7 +278,7 @@ async def _dry_run(options: DrainCliOptions) -> bool:
         if options.allow_pending:
             terminal.echo("With --allow-pending, this assumes a new node for pods without room.")
         if options.command is not None:
-            terminal.echo("The command, and the wait for each node and its workloads, add to that.")
+            terminal.echo("The forecast omits the command, and the waits that follow it.")
     blocked = [result.node for result in results if not result.is_drainable]
     if blocked:
         raise Failure(f"evictions would be blocked on {', '.join(blocked)}; nothing was changed")
