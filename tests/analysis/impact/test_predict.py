@@ -189,3 +189,13 @@ def test_a_namespace_selects_workloads_but_not_what_blocks_a_node():
     assert [workload.name for workload in impact.workloads] == ["solo"]
     assert impact.without_unmoor.blocking == 0
     assert impact.nodes[0].without_unmoor.blocked_by == ("Deployment shop/web",)
+
+
+@pytest.mark.parametrize(
+    ("on", "cause"),
+    [("bb", "all its pods are on one node"), ("ab", "earlier drains put all its pods on one node")],
+)
+def test_the_cause_says_whether_the_pods_share_a_node_already(on, cause):
+    [workload] = run([web(on)], nodes="ab").workloads
+
+    assert [problem.cause for problem in workload.without_unmoor.problems] == [cause]

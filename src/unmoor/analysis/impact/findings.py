@@ -101,20 +101,23 @@ def _check_availability(
         harm = Harm.DEGRADED
     else:
         return
-    cause = _describe_loss(workload, workload.count_serving(view), len(losses))
+    present = {pod.uid for pod in scenario.source.pods_on(scenario.node.name)}
+    have_moved = any(fate.pod.uid not in present for fate in losses)
+    cause = _describe_loss(
+        workload, workload.count_serving(view), len(losses), have_moved=have_moved
+    )
     yield harm, *(_add_obstacle(scenario, workload, worst, cause) if has_webhook else (cause, ""))
 
 
-def _describe_loss(workload: Workload, ready: int, lost: int) -> str:
+def _describe_loss(workload: Workload, ready: int, lost: int, *, have_moved: bool) -> str:
     if workload.desired == 1:
         return "it has one replica"
     if ready == 1:
         return "it has only one ready pod"
     if lost == 1:
         return "its pod stops before the new one is ready"
-    if lost >= ready:
-        return "all its pods are on one node"
-    return f"{lost} of its {ready} pods are on one node"
+    pods = "all its pods" if lost >= ready else f"{lost} of its {ready} pods"
+    return f"earlier drains put {pods} on one node" if have_moved else f"{pods} are on one node"
 
 
 def _add_obstacle(
