@@ -92,7 +92,13 @@ PENDING = with_condition(unready("cart-0", ""), "PodScheduled", "False", reason=
 PENDING["status"]["phase"] = "Pending"
 PENDING["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "9000"}}
 REJECTED = {"reason": "EvictionRejected", "message": "a webhook denies the eviction"}
+FAILED_RUN = json.dumps({"phase": "Failed", "command": "0", "since": NOW, "exitCode": 1})
 INCIDENTS = {
+    "a failed command of a maintenance run": (
+        [annotated(NODE, {names.MAINTENANCE: FAILED_RUN})],
+        "`unmoor drain --exec` failed on node",
+        "repeat that run",
+    ),
     "a lost node": (LOST, "stopped reporting: pod shop/db-0 is stuck", "terminate its instance"),
     "a lost zone": (lost_zone, "is down, with 4 of its 5 nodes NotReady", "terminate its instance"),
     "a protected pod on a deleted node": (

@@ -5,16 +5,21 @@
 | a workload that cannot spare a pod | the waits that the webhook or ``unmoor drain`` stores |
 | a PDB | the PDB's status, for each pod of a cordoned node |
 | a pod that does not stop, or its finalizers | the pod, a minute after its deletion |
+| a failed command of ``unmoor drain --exec`` | the node's record of that run |
 
 A cordon does not show whether a client is still evicting, so a PDB is reported either way. The
 drains of commands, and the PDBs of deleted nodes, belong to ``nodes``.
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.maintenance import record as records
+from unmoor.analysis.maintenance.next_step import describe_giving_up
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -74,6 +79,22 @@ def list_problems(view: View, moment: Moment, *, has_webhook: bool) -> Iterator[
             kind = ProblemKind.TERMINATION if pod.is_deleting else ProblemKind.DRAIN
             objects = (f"node/{pod.node_name}", str(object_ref(pod)))
             yield SetupProblem(kind, message.cause, message.remedy, objects=objects)
+    for node in view.present_nodes():
+        if _has_failed_command(node):
+            yield SetupProblem(
+                ProblemKind.DRAIN,
+                f"the command of `unmoor drain --exec` failed on node {node.name}, so no run "
+                "starts on another node",
+                f"repeat that run; {describe_giving_up(node.name)}",
+                objects=(f"node/{node.name}",),
+            )
+
+
+def _has_failed_command(node: Node) -> bool:
+    """The next run reports an invalid record."""
+    with suppress(msgspec.DecodeError, RecursionError):
+        return (record := records.read(node)) is not None and record.phase is records.Phase.FAILED
+    return False
 
 
 def _name_drain(node: Node) -> str:
