@@ -19,6 +19,7 @@ from tests.support.policy.tables import (
     edit,
     host,
     local_service,
+    pending,
     pool,
     released,
     replica,
@@ -285,8 +286,19 @@ def test_a_sick_member_ends_the_patience_unless_the_canary_has_yet_to_pass(
             [stateful_set(2), replicas(2, "StatefulSet"), NEW_NODE, local_service()],
             "that node must also be in the load balancer;",
         ),
+        (
+            [deployment(), released(), pending("web-1", 30)],
+            "pod shop/web-1 is unschedulable: 0/2 nodes are available: 1 Insufficient cpu;",
+        ),
     ],
-    ids=["surge", "last replica", "majority", "surge, load balancer", "replica, load balancer"],
+    ids=[
+        "surge",
+        "last replica",
+        "majority",
+        "surge, load balancer",
+        "replica, load balancer",
+        "surge, no room",
+    ],
 )
 def test_a_refusal_gives_the_cause_and_the_remedy(objects, cause):
     remedy = "kubectl annotate --overwrite node a unmoor.dev/webhook=false"

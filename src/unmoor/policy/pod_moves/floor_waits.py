@@ -1,12 +1,10 @@
 """Holds a pod without which its workload would be below its floor, and describes the wait."""
 
 from unmoor.engine.pods.replacement import get_owner
-from unmoor.model.core.meta import find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.formatting import pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.model.validation import truncate_text
 from unmoor.policy.pod_moves import move_clock, surge, surge_eligibility
 from unmoor.policy.pod_moves.availability import ReplicaState
 from unmoor.policy.pod_moves.floor import Floor, get_workload_floor
@@ -127,10 +125,8 @@ def describe_problem(ctx: MoveContext, pod: Pod) -> str:
         if other.is_deleting:
             if ctx.moment.since_s(other.stops_by) >= move_clock.FAILURE_GRACE_S:
                 return f"pod {name} is stuck terminating"
-        elif other.is_unschedulable and (
-            found := find_condition(other.status.conditions, "PodScheduled")
-        ):
-            return f"pod {name} is unschedulable: {truncate_text(found.message)}".removesuffix(": ")
+        elif unschedulable := workload_health.describe_unschedulable(other):
+            return unschedulable
         elif failure := workload_health.describe_failure(
             other, workload_health.get_start_limit_s(view, other), ctx.moment
         ):

@@ -22,6 +22,16 @@ def lacks_room(view: View, pod: Pod, moment: Moment) -> bool:
     return (is_kept_out if may_get_node else has_no_room)(view, pod, moment)
 
 
+def describe_lack(view: View, pod: Pod) -> str:
+    """Quote the scheduler or the ReplicaSet on why the successor has no room."""
+    pending = map(workload_health.describe_unschedulable, surge.list_new_pods(view, pod))
+    refused = (
+        workload_health.describe_refusal(view, r) for r in surge.list_replica_sets(view, pod)
+    )
+    detail = next(filter(None, (*pending, *refused)), "")
+    return f"there is no room for it yet: {detail}".removesuffix(": ")
+
+
 def is_kept_out(view: View, pod: Pod, moment: Moment) -> bool:
     """Return whether a quota or a topology constraint allows no extra pod beside a released one."""
     if surge.is_replaced(view, pod) or surge.count_bound_new_pods(view, pod):

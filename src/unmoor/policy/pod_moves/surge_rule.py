@@ -225,7 +225,7 @@ def _evict_once_replaced(ctx: MoveContext, pod: Pod) -> PodMove:
         if error := next(filter(None, map(workload_health.get_start_error, new_pods)), None):
             cause += f", but that pod is in {error}"
         elif surge_room.lacks_room(view, pod, ctx.moment):
-            cause += ", but a quota, a topology constraint or the nodes have no room for it yet"
+            cause += f", but {surge_room.describe_lack(view, pod)}"
         return PodMove(MoveAction.WAIT, Reason.SURGING, cause)
     if second_surge.find_unmarked(view, pod, ctx.moment):
         return _WAIT

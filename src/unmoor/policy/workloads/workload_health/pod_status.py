@@ -7,6 +7,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PULL_ERRORS, ContainerStatus
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, to_utc
+from unmoor.model.validation import truncate_text
 
 MIN_FAILING_S = 5 * MINUTE
 """A pod that reports no error has failed to start only once it has been unready for this long."""
@@ -58,6 +59,14 @@ def get_unready_s(pod: Pod, moment: Moment) -> float:
     if pod.is_ready or is_unknown or not is_bound:
         return 0.0
     return moment.since_s(get_failed_at(pod))
+
+
+def describe_unschedulable(pod: Pod) -> str | None:
+    scheduled = find_condition(pod.status.conditions, "PodScheduled")
+    if scheduled is None or not pod.is_unschedulable:
+        return None
+    detail = truncate_text(scheduled.message).removesuffix(".")
+    return f"pod {'/'.join(pod.key)} is unschedulable: {detail}".removesuffix(": ")
 
 
 def describe_failure(pod: Pod, limit_s: float, moment: Moment) -> str | None:
