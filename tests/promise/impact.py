@@ -37,7 +37,6 @@ from unmoor.analysis.impact.predict import predict
 from unmoor.analysis.impact.schema import Scope
 from unmoor.app.observability.logging import configure_logging
 from unmoor.model import kinds, names
-from unmoor.policy.pod_moves.load_balancers import REGISTRATION_S
 from unmoor.sim import virtual_time
 from unmoor.sim.drain_clients import WAITS
 from unmoor.snapshot import loader
@@ -52,6 +51,8 @@ REAL_DRAWN = (1, 12)
 REAL_SETTINGS = {"unmoor.webhookCordonWait": "40s"}
 REAL_PATIENCE_S = 100
 """With that shorter wait, a real drain is blocked if no pod has changed for this long."""
+REGISTRATION_S = 180
+"""The webhook may wait this long for a new node to join a load balancer."""
 LEGEND = """\
 Each pair is predicted/measured. READY is the fewest ready pods, and SECONDS is the time of all
 drains, or - if one is blocked.
