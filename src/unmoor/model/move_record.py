@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -52,7 +51,7 @@ class MoveRecord(Struct, kw_only=True):
     overridden: tuple[str, ...] = ()
     overridden_by: str = ""
     client: str = ""
-    held_seconds: Annotated[int, msgspec.Meta(ge=0, le=2**31)] = 0
+    held_seconds: int = 0
 
     def to_fields(self) -> dict[str, object]:
         """Return the fields for the log and for reports, including the empty ones."""
@@ -61,7 +60,7 @@ class MoveRecord(Struct, kw_only=True):
 
     def describe_request(self) -> str:
         """Say which client requested the eviction, and for how long the webhook held it."""
-        hold = f"held for {format_duration(self.held_seconds)}" if self.held_seconds else ""
+        hold = f"held for {format_duration(self.held_seconds)}" if self.held_seconds > 0 else ""
         return f"requested by {self.client}, and {hold or 'not held'}" if self.client else hold
 
     def describe_overrides(self) -> str:

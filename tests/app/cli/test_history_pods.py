@@ -228,7 +228,7 @@ async def test_the_history_has_the_moves_of_other_clients_once(cluster):
         "",
         "[1]",
         move("x", "", "13", namespace="another"),
-        move("x", "", "13", **BY_CLIENT | {"heldSeconds": -1}),
+        move("x", "", "13", **BY_CLIENT | {"heldSeconds": "long"}),
         move("x", "", "13", **BY_CLIENT, movedAt="2020-03-01T13:00:00"),
     ],
 )
