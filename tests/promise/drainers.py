@@ -156,6 +156,17 @@ class DrainerRun(Run):
         result.attempts = self._attempts
         return result
 
+    def _list_zones(self):
+        """kube-scheduler spreads pods only over zones that have a node.
+
+        A zone's last node can go before a slow ReplicaSet controller has created the successors.
+        That also happens without the webhook, whenever a PDB paces the drain.
+        """
+        if not self.case.replica_set_delay_s:
+            return super()._list_zones()
+        nodes = self.history.nodes.values()
+        return {node["metadata"]["labels"][names.ZONE] for node in nodes} or super()._list_zones()
+
     def _build_application(self):
         """Only the drains lack room or are pinned, since the rolling update is the reference."""
         for ref, body in super()._build_application():

@@ -108,8 +108,12 @@ class Run:
         result.duration_s = self.now() - self.started_at
         result.due_for_s = max(self.now() - max(self.started_at, self.expires_at), 0.0)
         result.pdb_desired_healthy = desired_healthy
-        result.zone_skews = (skew, self.history.get_zone_skew(manifests.ZONES))
+        result.zone_skews = (skew, self.history.get_zone_skew(self._list_zones()))
         return result
+
+    def _list_zones(self):
+        """Return the zones over which the pods must still be spread in the end."""
+        return manifests.ZONES
 
     async def _run(self):
         """Return whether all pods have moved."""
