@@ -4,14 +4,14 @@ import pytest
 
 from tests.support.builders import pdb
 from tests.support.lifecycle.consolidation import make_env
-from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from tests.support.lifecycle.replacements import RECONCILERS, deleted_nodes
 from tests.support.policy.priced_cluster import SMALL, node, pod
 from unmoor.analysis import history
 from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.pool_history import PoolHistory
-from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.disruption import controller, record
 from unmoor.lifecycle.effects import Delete
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, StallReason
 from unmoor.model.kinds import DISRUPTIONS, PODS
@@ -19,6 +19,7 @@ from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.history_text import format_history
+from unmoor.runtime.reconcile import registry
 
 WEB = {"app": "web"}
 
@@ -151,3 +152,16 @@ def test_a_foreign_finalizer_is_named_and_holds_back_nodes_that_have_it() -> Non
     stall = drain_command(env).stall
     assert (stall.reason, stall.blocker) == (StallReason.FINALIZER, "example.org/x")
     assert deleted_nodes(env) == ["c"]
+
+
+def test_the_timer_runs_on_when_the_leader_regains_its_lease() -> None:
+    [registered] = (r for r in registry.RECONCILERS if r.step is controller.reconcile)
+    commands = FakeReconciler(registered.name, registered.step, lambda _: ["all"])
+    others = [reconciler for reconciler in RECONCILERS if reconciler is not DISRUPTION]
+    env, key = draining_env(pdb()), (commands.name, "all")
+    env.run(commands, *others, for_s=400, tick_s=20)
+
+    env.memories[key] = registered.keep_between_terms(env.memories[key])
+    env.run(commands, *others, for_s=220, tick_s=20)
+
+    assert drain_command(env).stall is not None

@@ -60,6 +60,24 @@ class Memory(msgspec.Struct, frozen=True):
     """The commands that ran in the last reconcile, to notice their deletion."""
 
 
+def keep_stall_timers(memory: Memory) -> Memory:
+    """Otherwise, a Lease that is lost every few minutes would silence the alert on a drain."""
+    simulator = SimulationCache()
+    timers = {
+        uid: phases.Memory(
+            old.name,
+            old.phase,
+            old.phase_started_at,
+            fewest_remaining=old.fewest_remaining,
+            progressed_at=old.progressed_at,
+            simulator=simulator,
+        )
+        for uid, old in memory.commands.items()
+        if old.fewest_remaining is not None
+    }
+    return Memory(simulator, timers)
+
+
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
     by_scope = {
         "cluster": [pause.get_cluster_pause(view, moment)],

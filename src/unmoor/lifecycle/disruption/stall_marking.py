@@ -1,7 +1,7 @@
 """Marks a command as stalled when its drain makes no progress, and removes the mark when it does.
 
 The mark changes nothing about the drain itself: it only lets other commands start. It is stored in
-the status and survives a restart. The timer before it is in memory, and starts again.
+the status and survives a restart. The timer before it is in memory, and then starts again.
 """
 
 from datetime import datetime

@@ -584,6 +584,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="disruption-commands",
         step=disruption_controller.reconcile,
+        keep_between_terms=disruption_controller.keep_stall_timers,
         watches=_DISRUPTION_WATCHES,
         resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
