@@ -86,9 +86,12 @@ async def _read_forecast_s(env: Restored) -> float | None:
     await live.read_cluster(env.api, env.clock, inventory)
     snapshot = loader.assemble(inventory, PriceSource())
     # The command itself would give no estimate, since the controller of a replay holds no Lease.
-    [pool] = snapshot.store.sorted(kinds.NODE_POOLS)
+    [pool], settings = snapshot.store.sorted(kinds.NODE_POOLS), snapshot.store.settings
     status = get_status(snapshot.store.freeze(), snapshot.moment, pool)
-    return status.estimated_end and (status.estimated_end - started_at).total_seconds()
+    if status.estimated_end is None:
+        return None
+    # A rollout's time is measured without the bake time of its last nodes, which this includes.
+    return (status.estimated_end - started_at).total_seconds() - settings.drift_bake_time_s
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from tests.support.app.kubectl_dumps import pod as running_pod
 from tests.support.app.rollouts import annotated, busy_node, drift_command, dump, rolled_pool
 from tests.support.app.running_work import PROTECTED, after, settings
 from tests.support.app.v1_dumps import plan, run
-from tests.support.app.workloads import replica, unready
+from tests.support.app.workloads import deployment, replica, unready
 from unmoor.analysis.status.groups import summarize_holds
 from unmoor.analysis.status.schema import StatusReport
 from unmoor.app.ui.status_cache import build_overview
@@ -107,10 +107,9 @@ def test_a_pdb_whose_pod_is_down_without_a_drain_is_not_expected_to_recover():
 def test_the_rollout_and_the_plan_both_allow_for_slow_pods():
     items = [rolled_pool(budgets=["1"]), settings(driftCanary="false")]
     for name in "abc":
-        node, claim, pod = busy_node(name, "Drifted")
-        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "6"
-        pod["spec"]["containers"][0]["readinessProbe"] = {"initialDelaySeconds": 480}
-        items += [node, claim, pod]
+        node, claim, _ = busy_node(name, "Drifted")
+        probe = {"initialDelaySeconds": 480}
+        items += [node, claim, *deployment(name, [name], "6", readinessProbe=probe)]
 
     end = datetime.fromisoformat(read_rollout(items)["estimatedEnd"])
     last = plan(dump(*items), "--method=drift")["commands"][-1]

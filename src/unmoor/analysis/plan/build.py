@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from math import ceil
-from statistics import mean
 from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
@@ -88,7 +87,7 @@ def draft_plan(
             before = _undo_running(initial, planner, commands)
         progress(_describe_progress(commands))
     after = build_totals(planner.projection)
-    rollouts = tuple(_estimate_rollouts(initial, planner, commands))
+    rollouts = tuple(_estimate_rollouts(initial, planner))
     document = schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
@@ -223,9 +222,7 @@ def build_bound(draft: PlanDraft) -> schema.PlanLowerBound | None:
     )
 
 
-def _estimate_rollouts(
-    initial: Projection, final: Planner, commands: Sequence[schema.PlanCommand]
-) -> Iterator[schema.PlanRollout]:
+def _estimate_rollouts(initial: Projection, final: Planner) -> Iterator[schema.PlanRollout]:
     """Yield an estimate for each pool if the plan names drift, or else for those with controls.
 
     A plan may end long before its rollouts do. Like that of ``rollout status``, the estimate
@@ -241,10 +238,8 @@ def _estimate_rollouts(
         return
     ctx = DisruptionContext(initial.with_running_commands().freeze(), initial.moment)
     ctx.candidate_cache.restrict(scope.includes)
-    lengths_s = [c.duration_seconds for c in commands if c.method == Method.DRIFT and c.moves]
-    assumed = (mean(lengths_s), "as in the plan") if lengths_s else None
     due = list_drifted_nodes(ctx, final.verdicts)
-    estimates = estimate_drift(ctx, assumed, held=index_holds(due))
+    estimates = estimate_drift(ctx, held=index_holds(due))
     for pool in pools:
         if (found := estimates.get(pool.name)) is None:
             continue
@@ -260,7 +255,7 @@ def _estimate_rollouts(
                 found.describe(initial.moment.wall),
                 deadline or UNSET,
                 blockers or UNSET,
-                find_larger_budget(ctx, pool, found, index_holds(due), assumed) or UNSET,
+                find_larger_budget(ctx, pool, found, index_holds(due)) or UNSET,
             )
 
 

@@ -23,7 +23,6 @@ def find_larger_budget(
     pool: NodePool,
     present: RolloutEstimate,
     held: Mapping[str, Sequence[Hold]],
-    assumed: tuple[float, str] | None = None,
 ) -> LargerBudget | None:
     """Return the smallest budget that achieves nearly all of the gain, if there is a clear one.
 
@@ -39,9 +38,7 @@ def find_larger_budget(
             budget if budget.schedule else replace(budget, nodes=nodes) for budget in own
         )
         edited = with_disruption(pool, budgets=raised)
-        end = estimate_drift(ctx, assumed, present.blocked, held=held, edited=edited)[
-            pool.name
-        ].ends_at
+        end = estimate_drift(ctx, present.blocked, held=held, edited=edited)[pool.name].ends_at
         if end and (length_s := (end - now).total_seconds()) < (1 - MIN_GAIN) * best_s:
             best, best_s = nodes, length_s
     if best is None:

@@ -5,7 +5,8 @@ canaries of their pools allow. The estimate does not simulate scheduling, and as
 replacement succeeds.
 
 The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
-may last stops the pool or leaves its node out. A round takes as long as a command in a plan.
+may last stops the pool or leaves its node out. ``round_length`` estimates a round of drift,
+and a round of expiration is as long as in the controller's schedule.
 A pool with ``unmoor.dev/rollout-after`` starts once the earlier pools have ended and baked.
 
 In a pool with a deadline, the order of the nodes and the length of a round are those of the
@@ -32,6 +33,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import max_wait, rollout_deadline, waits
 from unmoor.policy.drift import order, rollout
+from unmoor.policy.forecast import round_length
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
 from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.budget_accounting import get_budget_counts
@@ -131,7 +133,6 @@ def count_at_once(limits: RoundLimits, at: datetime) -> tuple[int, Control]:
 
 def estimate_drift(
     ctx: DisruptionContext,
-    assumed: tuple[float, str] | None = None,
     stuck: Container[str] = (),
     *,
     held: Mapping[str, Sequence[Hold]] | None = None,
@@ -139,7 +140,6 @@ def estimate_drift(
 ) -> dict[str, RolloutEstimate]:
     """Return an estimate for each pool that has drifted nodes, by name.
 
-    ``assumed`` is the length of a command with its basis, for a cluster without a history.
     ``stuck`` names further blocked nodes, such as those whose pods fit nowhere else. ``held``
     has the holds of each drifted node, if they are known. ``edited`` replaces a pool of the view.
     """
@@ -159,7 +159,7 @@ def estimate_drift(
             due.append(member)
         else:
             blocked[pool.name].append(node.name)
-    estimates = estimate_rounds(ctx, due, budgets.DRIFTED, assumed, held)
+    estimates = estimate_rounds(ctx, due, budgets.DRIFTED, held)
     nothing = RolloutEstimate(0, None, Control.BLOCKED, "what blocks its nodes", "")
     return {
         name: estimates.get(name, nothing)._replace(blocked=tuple(blocked[name]))
@@ -188,7 +188,6 @@ def estimate_rounds(
     ctx: DisruptionContext,
     due: Iterable[Candidate],
     reason: str,
-    assumed: tuple[float, str] | None = None,
     held: Mapping[str, Sequence[Hold]] | None = None,
 ) -> dict[str, RolloutEstimate]:
     """Return, by pool, when these nodes have been replaced for a reason such as ``Drifted``.
@@ -196,8 +195,8 @@ def estimate_rounds(
     ``held`` has the present holds of each node.
     """
     measured_s, basis = measure_replacements(ctx.view)
-    if measured_s is None and assumed:
-        measured_s, basis = assumed
+    if measured_s is None and reason == budgets.DRIFTED:
+        basis = round_length.BASIS
     by_pool = defaultdict[str, list[Candidate]](list)
     groups = defaultdict[tuple[int, object], list[_Backlog]](list)
     for candidate in due:
@@ -258,7 +257,9 @@ def _read_backlog(
     def estimate_s(at_once: int) -> float:
         if members[0].node.name in times:
             return deadline_schedule.estimate_round_s(view, pool.name, ctx.moment, at_once)
-        return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
+        if reason != budgets.DRIFTED:
+            return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
+        return round_length.estimate_s(view, members, at_once, measured_s)
 
     round_s = estimate_s(count_at_once(limits, now)[0])
     state, canary = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None, None
@@ -270,7 +271,8 @@ def _read_backlog(
         running = filter(None, (view.disruption(member.node.disruption) for member in members))
         since = max((command.created_at for command in running), default=now)
         # A command that takes longer than usual still needs some time.
-        busy_until = max(round_s - (now - since).total_seconds(), round_s / 4)
+        length_s = estimate_s(len(members) - len(waiting))
+        busy_until = max(length_s - (now - since).total_seconds(), length_s / 4)
 
     ends = {Control.CANARY: busy_until + bake_s, Control.PACE: busy_until + interval_s}
     ends[Control.ORDER] = bake_s / 2  # An earlier pool with nodes left adds its own estimate.
@@ -285,7 +287,9 @@ def _read_backlog(
         own = (hold for hold in held.get(member.node.name, ()) if hold.scope is Scope.NODE)
         last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
         nodes.append((member.node, last))
-    queues = list_long_queues(view, [member.node.name for member in members])
+    queues = list_long_queues(
+        view, [member.node.name for member in members], round_length.find_limit
+    )
     protected_until = max(_list_protected_ends(ctx, waiting, held, round_s), default=0.0)
     longest = next(iter(queues), None)
     return _Backlog(pool, limits, timing, nodes, busy_until, holds, longest, protected_until)

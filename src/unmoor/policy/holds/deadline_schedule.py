@@ -17,12 +17,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum, auto
 from math import ceil, inf
-from statistics import mean, median
+from statistics import mean
 from typing import NamedTuple
 
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import memoize
@@ -37,7 +37,6 @@ from unmoor.policy.expiration.expiry_schedule import list_gangs
 from unmoor.policy.holds import deadline_overrides
 from unmoor.policy.jobs.running_work import RunningWork
 from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.pod_moves.surge_eligibility import surges_at_deadline, will_surge
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
@@ -139,13 +138,7 @@ class _Backlog:
         today = int(moment.wall.timestamp() // rounds.DAY_S)
         days = {d for last in last_days for d in range(max(today, last - HORIZON_DAYS), last + 1)}
         self._periods = rounds.list_periods(self.limits, (windows.get_text(pool),), days)
-        ready = ((claim.created_at, claim.since(CLAIM_INITIALIZED)) for claim in claims)
-        launches_s = [(at - since).total_seconds() for since, at in ready if at and at > since]
-        self._launch_s = durations.add_launch_s(
-            view.settings.timing.cordon_propagation_delay_s,
-            median(launches_s or [rounds.LAUNCH_S]),
-            is_at_once=get_mode(view.identity).karpenter_launches,
-        )
+        self._launch_s = durations.measure_launch_s(view, pool.name)
         self._measured_s = durations.measure_replacements(view)[0] or 0.0
         state = rollout.get_rollout(view, pool, moment)
         is_running = any(node.turn is _Turn.RUNNING for node in self.nodes)

@@ -1,6 +1,6 @@
 """Estimates how long it takes to replace nodes.
 
-Plans, the estimate of a rollout and the schedule of expiration all take their times from here.
+Plans, the forecast of a rollout and the schedule of expiration all build on these times.
 """
 
 from collections import Counter
@@ -17,8 +17,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.kinds import DISRUPTIONS, PDBS
-from unmoor.model.moment import Moment
+from unmoor.model.moment import HOUR, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.modes.modes import get_mode
@@ -36,6 +37,8 @@ NODE_DELETE_S = 2
 """Assumed time from the end of a drain until the node is gone."""
 USUAL_STOP_S = 30
 """Few pods use a longer grace period in full, so only a deadline is checked against all of it."""
+MAX_LAUNCH_S = HOUR
+"""A NodeClaim that was initialized any later says nothing about the next launch."""
 MAX_SAMPLED_ROUNDS = 20
 """The length of a round is the mean of at most this many, spread over the pool."""
 
@@ -215,6 +218,18 @@ def add_launch_s(
 ) -> float:
     """Return the time from the cordon until the drain. A launch at once overlaps the delay."""
     return max(validation_delay_s, launch_s) if is_at_once else validation_delay_s + launch_s
+
+
+def measure_launch_s(view: View, pool_name: str) -> float:
+    """Return the time from the cordon until the drain, judging by the pool's past launches."""
+    claims = view.present_node_claims(pool_name)
+    ready = ((claim.created_at, claim.since(CLAIM_INITIALIZED)) for claim in claims)
+    launches_s = [(at - since).total_seconds() for since, at in ready if at and at > since]
+    return add_launch_s(
+        view.settings.timing.cordon_propagation_delay_s,
+        median([s for s in launches_s if s <= MAX_LAUNCH_S] or [LAUNCH_S]),
+        is_at_once=get_mode(view.identity).karpenter_launches,
+    )
 
 
 def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptionBudget, int]]:

@@ -1,7 +1,7 @@
 """Finds the workloads that need long to leave some nodes, however many of them drain at once."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from unmoor.model.core.pod import Pod
@@ -31,13 +31,17 @@ class WorkloadQueue(NamedTuple):
         return sum(turn_s for _, turn_s in self.turns_s)
 
 
-def list_long_queues(view: View, node_names: Sequence[str]) -> tuple[WorkloadQueue, ...]:
+def list_long_queues(
+    view: View,
+    node_names: Sequence[str],
+    find_limit: Callable[[View, Pod], durations.Limit | None] = durations.find_limit,
+) -> tuple[WorkloadQueue, ...]:
     """Return the queues, longest first. Their turns are in the order of ``node_names``."""
     ranks = {name: rank for rank, name in enumerate(node_names)}
     on_nodes = (pod for name in node_names for pod in view.pods_on(name))
     queues = []
     for pods in durations.group_ready(view, on_nodes).values():
-        limit = durations.find_limit(view, pods[0]) if _may_be_long(view, pods) else None
+        limit = find_limit(view, pods[0]) if _may_be_long(view, pods) else None
         if limit is None or len(pods) <= limit.pods:
             continue
         per_pod_s = limit.cap_stop(MAX_STOP_S).batch_s / limit.pods
