@@ -22,6 +22,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
     score_nodes,
 )
 from unmoor.engine.kube_scheduler.score import list_best, weighted_totals
+from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import PodInfo, without_empty_spread_selectors
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import Constraint, FilterFailure
@@ -38,6 +39,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority, PartialDrain
 from unmoor.model.label_aliases import add_aliases
+from unmoor.model.resources import shortfall
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
@@ -77,6 +79,7 @@ class PodBinder:
         """
         self._after, self._during, self._variants = after, during, variants
         self._is_strict = is_strict
+        self._matches: dict[tuple[bytes, str], bool] = {}
         self._remaining = [
             name for name, node in after.nodes.items() if not node.state_node.is_marked_for_deletion
         ]
@@ -177,17 +180,20 @@ class PodBinder:
             totals = weighted_totals(score_nodes(info, feasible, self._during))
             best = feasible.pop(totals.argmax())
             variants = self._variants.get(best.name, ())
-            if any(
-                filters.filter_resources(info.requests, variant.free)
-                or filters.filter_node(info, variant.state_node)
-                for variant in variants
-            ):
+            if variants and not self._fits_variants(info, best.name):
                 continue
             failures = (f for node in (best, *variants) for f in filter_volume_starts(info, node))
             if (failure := next(failures, None)) is None:
                 return best.name
             self.failed_volumes.setdefault(info.pod.key, (best.name, failure))
         return None
+
+    def _fits_variants(self, info: PodInfo, name: str) -> bool:
+        """Most pods have the same selectors and tolerations, so those are checked only once."""
+        variants, key = self._variants[name], (content_key(filters.pod_filter_inputs(info)), name)
+        if key not in self._matches:
+            self._matches[key] = not any(filters.filter_node(info, v.state_node) for v in variants)
+        return self._matches[key] and not any(shortfall(info.requests, v.free) for v in variants)
 
 
 def _get_relaxed_preferences(required: PodInfo, cache: Cache, node: str) -> tuple[str, ...]:
