@@ -19,9 +19,7 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.policy.forecast import round_length
 from unmoor.policy.forecast.estimate import Control, estimate_drift
-from unmoor.policy.schedules.durations import POD_START_S
 from unmoor.reports.render.page import render_page
 
 FOUR = (*drifted("a", "1"), *drifted("b", "2"), *drifted("c", "3"), *drifted("d", "1"))
@@ -30,9 +28,9 @@ NIGHTS = {"nodes": "0", "schedule": "0 8 * * *", "duration": "12h"}
 
 
 def estimate(*objects, settings=NO_CANARY):
-    """Every round takes five minutes."""
+    """Every round takes five minutes, as if the past ones had."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(round_length, "estimate_s", lambda *_: 300.0)
+        patch.setattr("unmoor.policy.forecast.estimate.measure_replacements", lambda _: (300, ""))
         found = estimate_drift(make_context(*objects, settings=settings))
     return {
         name: (e.ends_at and (e.ends_at - NOW).total_seconds() / 60, e.control)
@@ -105,9 +103,7 @@ def test_a_short_plan_estimates_the_end_of_a_long_one(annotations):
     [rollout], last = short.rollouts, whole.commands[-1]
     assert sum(len(planned.nodes) for planned in whole.commands) == rollout.nodes == 4
     length_s = (rollout.ends_at - NOW).total_seconds()
-    # Only a planned command includes the start of the successors, which its nodes do not await.
-    starts_s = len({planned.start_seconds for planned in whole.commands}) * POD_START_S
-    assert length_s == pytest.approx(last.start_seconds + last.duration_seconds - starts_s, abs=30)
+    assert length_s == pytest.approx(last.start_seconds + last.duration_seconds, abs=30)
     assert rollout.decided_by == ("pace" if annotations else "budget")
     assert f"The whole rollout of NodePool default (4 nodes) {rollout.message}" in render_page(
         short

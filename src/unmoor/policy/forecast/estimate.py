@@ -5,8 +5,8 @@ canaries of their pools allow. The estimate does not simulate scheduling, and as
 replacement succeeds.
 
 The table of holds says what keeps the nodes now. A hold with a known end delays them, and one that
-may last stops the pool or leaves its node out. ``round_length`` estimates a round of drift,
-and a round of expiration is as long as in the controller's schedule.
+may last stops the pool or leaves its node out. ``round_length`` estimates a round of drift.
+With a pace, and for expiration, a round takes as long as a command in a plan.
 A pool with ``unmoor.dev/rollout-after`` starts once the earlier pools have ended and baked.
 
 In a pool with a deadline, the order of the nodes and the length of a round are those of the
@@ -37,7 +37,7 @@ from unmoor.policy.forecast import round_length
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
 from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.budget_accounting import get_budget_counts
-from unmoor.policy.schedules import domains, pace, pod_windows, windows
+from unmoor.policy.schedules import domains, durations, pace, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.round_assignment import (
     CurrentDomain,
@@ -195,8 +195,6 @@ def estimate_rounds(
     ``held`` has the present holds of each node.
     """
     measured_s, basis = measure_replacements(ctx.view)
-    if measured_s is None and reason == budgets.DRIFTED:
-        basis = round_length.BASIS
     by_pool = defaultdict[str, list[Candidate]](list)
     groups = defaultdict[tuple[int, object], list[_Backlog]](list)
     for candidate in due:
@@ -253,13 +251,16 @@ def _read_backlog(
     interval_s, bake_s = limits.interval_s, view.settings.drift_bake_time_s
     times = deadline_schedule.get_times(view, ctx.moment) if reason == budgets.DRIFTED else {}
     members = sorted(members, key=lambda member: times.get(member.node.name, MAX_TIME))
+    has_deadline = members[0].node.name in times
+    is_paced = pace.get_interval_s(pool, reason) is not None
+    is_continuous = reason == budgets.DRIFTED and not (has_deadline or is_paced)
 
     def estimate_s(at_once: int) -> float:
-        if members[0].node.name in times:
+        if has_deadline:
             return deadline_schedule.estimate_round_s(view, pool.name, ctx.moment, at_once)
-        if reason != budgets.DRIFTED:
-            return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
-        return round_length.estimate_s(view, members, at_once, measured_s)
+        if is_continuous:
+            return round_length.estimate_s(view, members, at_once, measured_s)
+        return estimate_round_s(view, ctx.moment, members, at_once, measured_s)
 
     round_s = estimate_s(count_at_once(limits, now)[0])
     state, canary = ctx.rollouts.get(pool.name) if reason == budgets.DRIFTED else None, None
@@ -271,7 +272,7 @@ def _read_backlog(
         running = filter(None, (view.disruption(member.node.disruption) for member in members))
         since = max((command.created_at for command in running), default=now)
         # A command that takes longer than usual still needs some time.
-        length_s = estimate_s(len(members) - len(waiting))
+        length_s = estimate_s(len(members) - len(waiting)) if is_continuous else round_s
         busy_until = max(length_s - (now - since).total_seconds(), length_s / 4)
 
     ends = {Control.CANARY: busy_until + bake_s, Control.PACE: busy_until + interval_s}
@@ -281,15 +282,14 @@ def _read_backlog(
     held_until = max([busy_until, *(wait.until for wait in holds)])
     timing = PoolTiming(pool.name, domains.get_key(pool), round_s, interval_s, held_until, canary)
 
-    nodes, is_paced = [], pace.get_interval_s(pool, reason) is not None
+    nodes = []
     # Empty nodes go together, in no time, unless a pace makes each command count.
     for member in [m for m in waiting if m.pods or is_paced or pool.is_static] or waiting[:1]:
         own = (hold for hold in held.get(member.node.name, ()) if hold.scope is Scope.NODE)
         last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
         nodes.append((member.node, last))
-    queues = list_long_queues(
-        view, [member.node.name for member in members], round_length.find_limit
-    )
+    find_limit = round_length.find_limit if is_continuous else durations.find_limit
+    queues = list_long_queues(view, [member.node.name for member in members], find_limit)
     protected_until = max(_list_protected_ends(ctx, waiting, held, round_s), default=0.0)
     longest = next(iter(queues), None)
     return _Backlog(pool, limits, timing, nodes, busy_until, holds, longest, protected_until)

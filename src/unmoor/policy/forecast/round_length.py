@@ -15,11 +15,14 @@ from unmoor.policy.schedules import durations
 from unmoor.policy.schedules.durations import Limit
 from unmoor.policy.schedules.workload_queues import MAX_STOP_S
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads.workload_health.start_time import IMAGE_PULL_S, get_start_time
+from unmoor.policy.workloads.workload_health.start_time import (
+    IMAGE_PULL_S,
+    get_start_time,
+    measure_start_s,
+)
 
 MAX_SAMPLED_NODES = 40
 LONG_GRACE_SHARE = 0.25
-BASIS = "judging by past launches and the start times of pods"
 
 
 def estimate_s(
@@ -48,14 +51,14 @@ def find_limit(view: View, pod: Pod) -> Limit | None:
 
 
 def _guess_start(view: View, pod: Pod, limit: Limit) -> Limit:
-    """If no running pod shows how long a start takes, assume half of what the probes allow."""
+    """If the pod does not show how long its start took, assume half of what the probes allow."""
     start = get_start_time(view, pod)
-    guess_s = 0 if start.usual_s else (start.limit_s - IMAGE_PULL_S) / 2
+    guess_s = 0 if measure_start_s(view, pod) else (start.limit_s - IMAGE_PULL_S) / 2
     return limit._replace(start_s=max(limit.start_s, guess_s))
 
 
 def _estimate_drain_s(view: View, nodes: Sequence[Candidate]) -> float:
-    """The workloads move side by side, each in its own batches."""
+    """Return how long these nodes drain together. Each workload moves in its own batches."""
     evicted = [pod for node in nodes for pod in node.pods]
     lengths_s = [*map(_estimate_stop_s, evicted)]
     for workload, pods in durations.group_ready(view, evicted).items():
@@ -64,12 +67,12 @@ def _estimate_drain_s(view: View, nodes: Sequence[Candidate]) -> float:
         limit = found or durations.build_limit(view, pod, workload, len(pods))
         limit = _guess_start(view, pod, limit).cap_stop(stop_s)
         spare = 0 if will_surge(view, pod) else limit.pods - limit.surging
-        # The node does not wait for the successors of the last pods, unless those surge.
+        # The node does not wait for the replacements of its last pods, unless those surge.
         lengths_s.append(limit.estimate_moves_s(max(len(pods) - spare, 0)) + stop_s)
     return view.settings.load_balancer_wait_s + max(lengths_s, default=0) + durations.NODE_DELETE_S
 
 
 def _estimate_stop_s(pod: Pod) -> float:
-    """A long grace period is usually needed in part, and no cluster shows how much of it."""
+    """Return how long the pod usually needs to stop, which no cluster shows."""
     usual_s = min(pod.grace_s, durations.USUAL_STOP_S)
     return usual_s + LONG_GRACE_SHARE * (min(pod.grace_s, MAX_STOP_S) - usual_s)

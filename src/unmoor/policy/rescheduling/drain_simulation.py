@@ -189,7 +189,8 @@ class PodBinder:
         return None
 
     def _fits_variants(self, info: PodInfo, name: str) -> bool:
-        """Most pods have the same selectors and tolerations, so those are checked only once."""
+        """Return whether the pod fits every instance type that the replacement may launch as."""
+        # Most pods have the same selectors and tolerations, so those are checked only once.
         variants, key = self._variants[name], (content_key(filters.pod_filter_inputs(info)), name)
         if key not in self._matches:
             self._matches[key] = not any(filters.filter_node(info, v.state_node) for v in variants)

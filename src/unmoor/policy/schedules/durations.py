@@ -38,7 +38,7 @@ NODE_DELETE_S = 2
 USUAL_STOP_S = 30
 """Few pods use a longer grace period in full, so only a deadline is checked against all of it."""
 MAX_LAUNCH_S = HOUR
-"""A NodeClaim that was initialized any later says nothing about the next launch."""
+"""Longer launches are ignored as outliers."""
 MAX_SAMPLED_ROUNDS = 20
 """The length of a round is the mean of at most this many, spread over the pool."""
 
