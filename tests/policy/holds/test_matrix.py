@@ -354,7 +354,7 @@ def too_many_drifted(c):
     c.set("unmoor.maxDriftedRatio", "0.1")
 
 
-@case("rollout-order", "rolls after", "stop go go go go | go go go", "drift")
+@case("rollout-order", "rolls after", UNTIL_DRAIN, "drift")
 def earlier_pool_has_drifted(c):
     c.add_pool("system")
     c.add_node("s", node_pool="system", annotations=PROTECTED)

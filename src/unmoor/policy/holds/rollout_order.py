@@ -85,6 +85,8 @@ def _find_wait(ctx: HoldContext, pool: NodePool, other: NodePool) -> Hold | None
     view = ctx.view
     if wait := next(order.list_waits(view, other, ctx.moment), None):
         return build_wait(pool, other, wait.cause, wait.until)
+    if ctx.command:  # Only a new change stops it, since the other pool's nodes may wait for it.
+        return None
     # A report's context covers only some nodes, so the other pool gets one of its own.
     own = HoldContext(view, ctx.moment, Method.DRIFT)
     drifted = (c for c in view.present_node_claims(other.name) if c.has(CLAIM_DRIFTED))

@@ -360,7 +360,7 @@ SCREENS = (
         _SAFEGUARD,
         "the rollout of a pool in `unmoor.dev/rollout-after` has not ended",
         (Reason.ROLLOUT_ORDER, Reason.ROLLOUT_ORDER_INVALID, Reason.OTHER_POOL_HALTED),
-        _only_proposals("the earlier pools were done when the command began"),
+        _until_drain(_HALF_DONE),
         pool=rollout_order.check_order,
         methods=frozenset({Method.DRIFT}),
     ),
