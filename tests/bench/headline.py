@@ -11,7 +11,7 @@ from tests.bench.policies import BALANCED_PAIR, DEFAULT_PAIR
 from tests.bench.tables import DRAINER_TITLES, render_table
 from unmoor.model.formatting import pluralize
 
-TITLES = {"good": "New image", "good-100": "New image, 100% at once", "bad": "Bad image"}
+TITLES = {"good": "New image", "good-100": "New image, 100% budget", "bad": "Bad image"}
 """The README's words for each case of a rollout that it shows."""
 Row = tuple[str, ...]
 

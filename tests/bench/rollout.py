@@ -84,7 +84,6 @@ CASES = {
     "bad": RolloutCase("services", "bad", "a bad image"),
 }
 SAMPLE_S = 2
-LOST_LEASE = "leader election lost"
 LAST_PODS_S = 120
 """After a rollout, the series of ready pods continues until all are ready, or for this long."""
 REPLAY_LIMIT_S = 2 * 3600
@@ -214,7 +213,6 @@ async def play(
         if killer:
             running.append(tasks.create_task(killer.run(clock)))
         while not player.is_finished and clock.now().mono < end_s:
-            await _restart_if_lease_was_lost(karpenter)
             recorder.take_sample()
             await clock.sleep(SAMPLE_S)
         for task in running:
@@ -237,16 +235,6 @@ async def play(
             )
             print(f"{name} left behind: {result[LEFT_BEHIND] or 'nothing'}", file=sys.stderr)
     return result
-
-
-async def _restart_if_lease_was_lost(karpenter: Karpenter) -> None:
-    """Do what a kubelet would. The API server stalls while dozens of nodes launch on two cores.
-
-    Only the Karpenter beside unmoor has a Lease, so the delay counts against unmoor.
-    """
-    if karpenter.process.poll() is not None and LOST_LEASE in karpenter.log_file.read_text():
-        print(f"restarting Karpenter; see {karpenter.log_file}", file=sys.stderr)
-        await asyncio.to_thread(karpenter.start)
 
 
 def build_scenario(case: str, seed: int, deployments: int, minutes: int) -> ReplayScenario:

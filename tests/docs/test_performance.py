@@ -511,7 +511,7 @@ def test_the_readme_has_the_time_under_both_budgets(saved) -> None:
     readme = page.render_results(saved | {rollout.REAL: make_both_budgets()})["README.md"]
 
     assert "| New image: time to replace the pool | 17 min | 15 min |" in readme
-    assert "| New image, 100% at once: time to replace the pool | 20 min | 8 min |" in readme
+    assert "| New image, 100% budget: time to replace the pool | 20 min | 8 min |" in readme
 
 
 @pytest.mark.parametrize(
