@@ -162,6 +162,16 @@ def test_the_forecast_and_the_plan_follow_the_order():
     assert [command["nodes"] for command in commands] == [["a"], ["b"], ["app"]]
 
 
+def test_the_plan_of_a_later_pool_alone_has_the_same_end():
+    items = [node_class(), MAIN, *old("a"), *old("b"), *apps()]
+
+    whole = plan(items, "--method", "drift", "--at", NOW)["rollouts"]
+    [alone] = plan(items, "--method", "drift", "--at", NOW, "--nodepool", "apps")["rollouts"]
+
+    assert alone in whole
+    assert "takes about" in str(alone)
+
+
 def test_a_deadline_names_the_order_as_its_obstacle():
     paced = rolled_pool(annotations={names.PACE: "4h"})
     deadline = {names.ROLLOUT_DEADLINE: rfc3339(START + timedelta(hours=1))}

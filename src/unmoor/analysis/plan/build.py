@@ -24,7 +24,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_monthly, format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import NODE_POOLS, PODS
+from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
@@ -33,7 +33,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
 from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import order
-from unmoor.policy.forecast.estimate import estimate_drift
+from unmoor.policy.forecast.estimate import estimate_drift, list_linked_pools
 from unmoor.policy.forecast.node_holds import index_holds, is_held, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.modes.modes import get_mode
@@ -231,13 +231,17 @@ def _estimate_rollouts(initial: Projection, final: Planner) -> Iterator[schema.P
     scope = final.scope
     if scope.methods and Method.DRIFT not in scope.methods:
         return
+    selected = {node.node_pool_name for node in initial.all(NODES).values() if scope.includes(node)}
     pools = [
-        p for p in initial.sorted(NODE_POOLS) if scope.methods or _has_rollout_controls(initial, p)
+        pool
+        for pool in initial.sorted(NODE_POOLS)
+        if pool.name in selected and (scope.methods or _has_rollout_controls(initial, pool))
     ]
     if not pools:
         return
+    linked = {name for pool in pools for name in list_linked_pools(initial, pool)} - selected
     ctx = DisruptionContext(initial.with_running_commands().freeze(), initial.moment)
-    ctx.candidate_cache.restrict(scope.includes)
+    ctx.candidate_cache.restrict(lambda node: scope.includes(node) or node.node_pool_name in linked)
     due = list_drifted_nodes(ctx, final.verdicts)
     estimates = estimate_drift(ctx, held=index_holds(due))
     for pool in pools:

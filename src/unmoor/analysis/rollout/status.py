@@ -44,13 +44,13 @@ from unmoor.model.disruption import Disruption, Health
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drift import order, rollout, unmarked_drift
+from unmoor.policy.drift import rollout, unmarked_drift
 from unmoor.policy.drift.rollout_health import Undecided
-from unmoor.policy.forecast.estimate import Control, estimate_drift
+from unmoor.policy.forecast.estimate import Control, estimate_drift, list_linked_pools
 from unmoor.policy.forecast.node_holds import (
     index_holds,
     list_due_nodes,
@@ -204,9 +204,7 @@ class _Outlook(NamedTuple):
 
 def _look_ahead(own: DisruptionContext, pool: NodePool, blocked: set[str]) -> _Outlook:
     view, moment = own.view, own.moment
-    key = domains.get_key(pool)
-    linked = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
-    linked |= {earlier.name for earlier in order.list_earlier(view, pool)}
+    linked = list_linked_pools(view, pool)
     ctx = _focus(view, moment, {pool.name, *linked}) if linked else own
     due = list_drifted_nodes(ctx, own.get_cached(drift.propose).verdicts)
     held = index_holds(due)

@@ -27,6 +27,7 @@ from unmoor.model.duration import format_duration, format_rounded
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
@@ -129,6 +130,13 @@ def count_at_once(limits: RoundLimits, at: datetime) -> tuple[int, Control]:
     ).max_nodes
     at_once = limits.count_at_once(budget)
     return at_once, Control.BUDGET if at_once == budget else Control.CONCURRENCY
+
+
+def list_linked_pools(view: View, pool: NodePool) -> set[str]:
+    """Return the pools whose nodes an estimate for this one must include, since it awaits them."""
+    key = domains.get_key(pool)
+    sharing = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
+    return sharing | {earlier.name for earlier in order.list_earlier(view, pool)}
 
 
 def estimate_drift(
