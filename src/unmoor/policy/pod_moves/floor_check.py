@@ -31,14 +31,21 @@ class FloorCheck(NamedTuple):
     """The pod, and the replicas that stop serving with it."""
     partner: Workload | None = None
     """Another StatefulSet of the same controller that lacks a pod, so that this one must wait."""
+    needed_by_pdb: int = 0
+    """What the pod's PDB requires, while it counts pods that no load balancer reaches yet."""
 
     @property
     def with_pod(self) -> int:
         return self.without_pod + 1
 
     @property
+    def spare(self) -> int:
+        """How many further pods could go with this one."""
+        return self.after_evictions - max(self.needed, self.needed_by_pdb)
+
+    @property
     def holds(self) -> bool:
-        return self.after_evictions >= self.needed and self.partner is None
+        return self.spare >= 0 and self.partner is None
 
     @property
     def is_last_replica(self) -> bool:
@@ -74,7 +81,7 @@ def compare_with_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
         return _check_gangs(ctx, replica)
     check = _compare(ctx, floor, ctx.measure(floor), [pod], ctx.evicting)
     if floor_exceptions.has_no_floor(ctx, pod):
-        check = check._replace(needed=0)
+        check = check._replace(needed=0, needed_by_pdb=0)
     elif own := get_revision_floor(view, pod, floor):
         own_check = _compare(ctx, own, ctx.measure(own), [pod], ctx.evicting)
         check = check if own_check.holds else own_check
@@ -123,7 +130,16 @@ def _compare(
         without_pod=replicas.count(min_state, without=moving),
         after_evictions=replicas.count(min_state, without=[*moving, *evicting]),
         moving=len(moving),
+        needed_by_pdb=_count_needed_by_pdb(ctx, moving[0], floor, replicas),
     )
+
+
+def _count_needed_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor, replicas: Availability) -> int:
+    """One pod may always be away, since a PDB may also select other workloads."""
+    if not replicas.counts[ReplicaState.REGISTERING]:
+        return 0
+    needed = (pdb.status.desired_healthy for pdb in pdb_bypass.get_binding_pdbs(ctx.view, pod))
+    return min(max(needed, default=0), floor.replicas - 1)
 
 
 def _count_needed(ctx: MoveContext, moving: list[Pod], floor: Floor) -> int:

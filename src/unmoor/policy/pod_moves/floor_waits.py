@@ -99,6 +99,8 @@ def _describe_rule(check: FloorCheck) -> str:
         return f"{check.partner} has the same controller, and lacks a pod"
     if check.costs_majority:
         return f"{floor.workload} must keep its majority"
+    if check.after_evictions >= check.needed:
+        return f"the PDB of {floor.workload} counts pods that its load balancer cannot reach yet"
     return f"{floor.workload} moves {pluralize(floor.batch_size, 'pod')} at a time (maxUnavailable)"
 
 

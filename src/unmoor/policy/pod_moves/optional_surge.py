@@ -80,7 +80,7 @@ def _is_spare(ctx: MoveContext, pod: Pod, check: FloorCheck, deployment: Deploym
     Without that order, later pods could take every turn, and a released pod would keep its node.
     """
     view, ahead = ctx.view, _count_ahead(ctx, pod, deployment)
-    if not check.holds or check.after_evictions - ahead < check.needed:
+    if not check.holds or check.spare < ahead:
         return False
     for pdb in pdb_bypass.get_binding_pdbs(view, pod):
         taken = ahead + sum(pdb in drain.get_consumed_pdbs(view, other) for other in ctx.evicting)
