@@ -1,5 +1,6 @@
 """Takes the source and the chart of each release from Git, to run them before an upgrade."""
 
+import re
 import subprocess
 import sys
 
@@ -30,4 +31,12 @@ def extract(version, directory, *paths):
     if archive.returncode != 0:
         pytest.skip(f"release {version} is not in this checkout: run `git fetch --unshallow`")
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    _port_to_this_python(directory / "src/unmoor/kube")
     return {"PYTHONPATH": str(directory / "src")}
+
+
+def _port_to_this_python(package):
+    """0.1.0 and 0.2.0 pass ``dict[str, Any]`` to ``issubclass``, which Python 3.11 allowed."""
+    guarded = r"not isinstance(\1, type) or \g<0>"
+    for file in package.glob("*.py"):
+        file.write_text(re.sub(r"not issubclass\((\w+),", guarded, file.read_text()))
