@@ -4,7 +4,9 @@ import pytest
 
 from tests.support.scenarios.surge import stop_replica_set_controller
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
+from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.model import kinds, names
+from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures
 from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.kubectl_drain import RETRY_S
@@ -76,6 +78,23 @@ def record_pods(cluster):
 
     cluster.server.observers.append(record)
     return seen
+
+
+@with_webhook_cluster
+async def test_a_manual_drain_that_times_out_leaves_the_surge_to_the_webhook(cluster):
+    await start_on_a(cluster)
+    seen, env, events = record_pods(cluster), cluster.env, []
+    client = cluster.drain("a")
+    await cluster.until(lambda: len(cluster.pods()) == 2)
+    client.cancel()
+    ports = DrainPorts(env.api, env.clock, EventRecorder(env.api, env.clock))
+    drainer = NodeDrainer(ports, "a", events.append)
+    drainer.enable_surges("all", 600)
+
+    await drainer.run(deadline_s=None, timeout_s=START_S / 2)
+
+    assert (cluster.fewest, len(seen)) == ({"web": 1}, 2)
+    assert "the webhook runs it" in events[-1].message
 
 
 async def attempt_scale_down(cluster, attempt_s=10):

@@ -27,7 +27,7 @@ def describe_abandonment(
         is_draining = True  # Such a surge follows the drain of another node, or one that has ended.
     elif _is_from_manual_drain(pod):
         is_draining = node.is_cordoned
-    elif pod.metadata.labels[names.SURGING] == names.SURGED_BY_WEBHOOK:
+    elif surge.is_released_by_webhook(pod):
         is_draining = drainers.find_drainer(view, node) is not None
     else:
         is_draining = voluntary_drain.get_draining_command(view, node) is not None

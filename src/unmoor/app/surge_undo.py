@@ -39,10 +39,17 @@ class UndoResult(NamedTuple):
 
 
 class SurgeUndoer:
-    """Undoes surges. With ``dry_run`` it only predicts."""
+    """Undoes surges. With ``dry_run`` it only predicts.
 
-    def __init__(self, api: Api, clock: Clock, *, dry_run: bool = False) -> None:
+    With ``skips_webhook``, it leaves the webhook's surges alone. A webhook that holds the node's
+    drain would release each restored pod again, and every round would delete a new pod.
+    """
+
+    def __init__(
+        self, api: Api, clock: Clock, *, dry_run: bool = False, skips_webhook: bool = False
+    ) -> None:
         self._api, self._clock, self._dry_run = api, clock, dry_run
+        self._skips_webhook = skips_webhook
         self.moves: list[MoveRecord] = []
         """The records of the pods that it has evicted."""
         self._denials: dict[tuple[QueryKind, str], Observation[Any]] = {}
@@ -59,6 +66,10 @@ class SurgeUndoer:
         namespaces = {namespace for namespace, _ in waiting}
         for _ in range(MAX_ROUNDS):
             view = await self._read(namespaces, list(nodes))
+            for key in [key for key in waiting if self._is_skipped(view, key)]:
+                waiting.remove(key)
+                cause = "the webhook runs it while the node is cordoned"
+                yield UndoResult(key, UndoAction.KEEP, cause)
             if await self._unmark_successors(view, waiting):
                 view = await self._read(namespaces, list(nodes))
             for key in list(waiting):
@@ -70,6 +81,10 @@ class SurgeUndoer:
             await self._clock.sleep(POLL_S)
         for key in waiting:
             yield UndoResult(key, UndoAction.KEEP, "its ReplicaSet has not adopted it yet")
+
+    def _is_skipped(self, view: View, key: Key) -> bool:
+        pod = view.all(kinds.PODS).get(key)
+        return self._skips_webhook and pod is not None and surge.is_released_by_webhook(pod)
 
     async def _read(self, namespaces: set[str], objects: list[Object]) -> View:
         for namespace in sorted(namespaces):

@@ -73,7 +73,7 @@ class DepartureTracker:
                 continue
             del outages[key]
             node = self._store.node(pod.node_name)
-            is_moved = departures.is_surged_by_webhook(pod) or not self._has_ended(node)
+            is_moved = surge.is_released_by_webhook(pod) or not self._has_ended(node)
             if outage.has_kept_floor and is_moved and self._loop.may_act():
                 self._report(Step(metrics=(outage.to_sample(),)), self._loop.clock.now())
 

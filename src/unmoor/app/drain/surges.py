@@ -82,7 +82,7 @@ async def restore_pods(
     notes, problem = list[str](), ""
     remedy = "start the controller" if releaser else f"run `unmoor drain {node}` again"
     for _ in range(MAX_ATTEMPTS):
-        undoer = SurgeUndoer(api, clock)
+        undoer = SurgeUndoer(api, clock, skips_webhook=True)
         try:
             async for key, action, cause in undoer.run(node, releaser):
                 notes.append(_NOTES[action].format(pod="/".join(key), cause=cause, remedy=remedy))

@@ -57,10 +57,6 @@ def has_left(old: Pod, new: Pod | None) -> bool:
     return not old.is_deleting and (new is None or new.is_deleting or new.uid != old.uid)
 
 
-def is_surged_by_webhook(pod: Pod) -> bool:
-    return pod.is_released and pod.metadata.labels[names.SURGING] == names.SURGED_BY_WEBHOOK
-
-
 def build_departure(
     view: View, pod: Pod, attempts: EvictionAttempts | None, moment: Moment, *, is_evicted: bool
 ) -> MoveRecord | None:
@@ -77,7 +73,7 @@ def build_departure(
         return None
     client = attempts.request.username if attempts else ""
     drainer = drainers.find_drainer_for_user(view, node, client)
-    is_drained = drainer or node.is_cordoned_or_tainted or is_surged_by_webhook(pod)
+    is_drained = drainer or node.is_cordoned_or_tainted or surge.is_released_by_webhook(pod)
     if not is_drained or (drainer is Drainer.COMMAND and not attempts):
         return None
 
@@ -102,6 +98,6 @@ def _describe_drain(node: Node, drainer: Drainer | None) -> str:
 def _get_held_s(pod: Pod, attempts: EvictionAttempts | None, moment: Moment) -> int:
     """A surge follows the first refusal at once, and its mark outlasts a change of leader."""
     starts = [attempts.refused_at] if attempts and attempts.refused_at else []
-    if is_surged_by_webhook(pod) and (released_at := surge.get_since(pod)) > MIN_TIME:
+    if surge.is_released_by_webhook(pod) and (released_at := surge.get_since(pod)) > MIN_TIME:
         starts.append(released_at)
     return max(round(moment.since_s(min(starts, default=moment.wall))), 0)

@@ -100,6 +100,10 @@ def is_restored(pod: Pod) -> bool:
     return has_label and meta.declared_controller is meta.controller
 
 
+def is_released_by_webhook(pod: Pod) -> bool:
+    return pod.is_released and pod.metadata.labels[names.SURGING] == names.SURGED_BY_WEBHOOK
+
+
 def outlasts_drain(view: View, pod: Pod) -> bool:
     """Return whether the webhook's surge goes on although it no longer holds the node's drain.
 
@@ -107,7 +111,7 @@ def outlasts_drain(view: View, pod: Pod) -> bool:
     evicts the pod after an opt-out. In both cases, an undo would discard a successor that is needed
     soon. An uncordon, in contrast, says that the pod is to stay.
     """
-    if not pod.is_released or pod.metadata.labels[names.SURGING] != names.SURGED_BY_WEBHOOK:
+    if not is_released_by_webhook(pod):
         return False
     node = view.node(pod.node_name)
     is_opted_out = node is not None and node.is_cordoned_or_tainted and drainers.is_opted_out(node)
