@@ -11,7 +11,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drain import drain, pdb_advice
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.pod_moves import surge_eligibility, surge_refusals, surge_rejections
+from unmoor.policy.pod_moves import surge_eligibility, surge_refusals
 from unmoor.policy.verdict import Hold
 from unmoor.policy.workloads import deployments
 
@@ -85,13 +85,3 @@ def find_blocked_pod(
         if not surge_eligibility.passes_pdb(ctx.view, pod, pdb)
     )
     return next(blocked, None)
-
-
-def describe_remedy(view: View, pod: Pod, decision: surge_eligibility.SurgeDecision) -> str:
-    """Return the action that frees a node which is kept because its pod cannot surge yet."""
-    if view.identity.awaits_surge_kinds:
-        return surge_rejections.PERMISSION_REMEDY
-    if decision.is_rollout:
-        return "finish or undo its rollout"
-    _, source = surge_eligibility.get_annotation(view, pod) or ("", "the pod")
-    return f"set the annotation {names.SURGE} of {source} to true, false or best-effort"

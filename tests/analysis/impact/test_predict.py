@@ -75,6 +75,8 @@ NO_ROOM = host("b", is_cordoned=True)
 IN_POOL = [node("a"), node("b", is_cordoned=True)]
 FULL_POOL = edit(node_pool(), spec={"limits": {"cpu": "1"}})
 LEFT_OUT = named(kinds.NAMESPACES.type, "shop", namespace="", labels={names.WEBHOOK: "false"})
+STARTING_SURGE = [deployment(), released(), unready()]
+ABANDONED_SURGE = [deployment(), released(), replica("web-1")]
 OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
 
 
@@ -104,6 +106,16 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
     ),
     row("new pods crash", ("0 down", "1 blocked"), deployment(2), replica(), crashing()),
     row("a surge is under way", ("0 down", "1"), deployment(), released(), unready()),
+    row("and ends before the next drain", ("0 down", "1"), STARTING_SURGE, nodes="ab"),
+    row("or before an earlier one", ("0 down", "1"), STARTING_SURGE, nodes="ba"),
+    row("a surge was abandoned", ("0 down", "1"), ABANDONED_SURGE, nodes="ab"),
+    row(
+        "the next drain has no room",
+        ("0 down pending", "0 down pending"),
+        STARTING_SURGE,
+        host("a", is_cordoned=True),
+        nodes="ab",
+    ),
     row(
         "it is never available", ("0 down", "1 blocked"), web("a", minReadySeconds=2**30), SLOW_SET
     ),
@@ -154,6 +166,13 @@ def test_outcome_without_and_with_unmoor(objects, options, expected):
 
     assert (describe(workload.without_unmoor), describe(workload.with_unmoor)) == expected
     assert all(problem.cause and problem.remedy for problem in workload.with_unmoor.problems)
+
+
+def test_a_misspelt_annotation_is_the_thing_to_fix():
+    [workload] = run(web("a", annotations={names.SURGE: "ture"})).workloads
+
+    [problem] = workload.with_unmoor.problems
+    assert problem.remedy.startswith(f"set the annotation {names.SURGE} of deployment/shop/web")
 
 
 def test_a_local_volume_is_named():

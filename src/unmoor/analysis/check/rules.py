@@ -126,7 +126,7 @@ GENERAL_RULES = {
     "surge-impossible": Rule(
         Severity.WARNING,
         "a workload that should surge, but cannot",
-        "its pods are evicted as usual, or keep their nodes",
+        "its pods are evicted without a surge, or block the drains of their nodes",
         page="disruption/workloads.md#pods-that-cannot-surge",
     ),
     "surge-skews-spread": Rule(

@@ -29,7 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.drain.drainers import Drainer
-from unmoor.policy.pod_moves import surge, surge_room
+from unmoor.policy.pod_moves import surge, surge_failure, surge_room
 from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.verdict import Method
 from unmoor.policy.workloads import workload_health
@@ -233,55 +233,75 @@ class Controllers:
     def _start(self, pod: Pod) -> None:
         if self._view.get(kinds.PODS, pod.name, pod.namespace) is not pod:
             return
-        ready = TimedCondition("Ready", "True", last_transition_time=self.moment.wall)
-        started = replace(
-            pod, status=PodStatus("Running", conditions=(ready,), start_time=pod.status.start_time)
-        )
+        started = _make_ready(pod, self.moment)
         self._change(pod, started)
         for move in self._moves.values():
             move.new = started if move.new is pod else move.new
         workload = workload_health.get_workload(self._view, pod)
         if workload and workload.min_ready_s:
-            self._after(workload.min_ready_s, partial(self._count_available, started))
+            self._after(
+                workload.min_ready_s, lambda: _count_available(self._view, started, self.moment)
+            )
 
     def _change(self, old: Pod | None, new: Pod | None) -> None:
-        """Write a pod, and the status of the objects that count it."""
-        if (pod := new or old) is None:
-            return
-        if new is None:
-            self._view.delete(pod)
-        else:
-            self._view.write(new)
-        healthy, present = (
-            _is_healthy(new) - _is_healthy(old),
-            (new is not None) - (old is not None),
-        )
-        for pdb in drain.get_pdbs(self._view, pod):
-            expected = 0 if pdb.spec.needs_scale else present
-            if healthy or expected:
-                current = pdb.status.current_healthy + healthy
-                status = replace(
-                    pdb.status,
-                    current_healthy=current,
-                    expected_pods=pdb.status.expected_pods + expected,
-                    disruptions_allowed=0
-                    if pdb.sync_error
-                    else max(current - pdb.status.desired_healthy, 0),
-                )
-                self._view.write(replace(pdb, status=status))
-        self._count_available(old or pod)
+        _write_pod(self._view, old, new, self.moment)
 
-    def _count_available(self, pod: Pod) -> None:
-        """The status of a ReplicaSet is read only under ``minReadySeconds``."""
-        owner = get_owner(self._view, pod)
-        if not isinstance(owner, ReplicaSet) or not (min_ready_s := owner.spec.min_ready_seconds):
-            return
-        ready = [p for p in surge.list_unreleased(self._view, [owner]) if p.is_ready]
-        too_new = sum(self.moment.is_recent(p.ready_changed_at, min_ready_s) for p in ready)
-        status = replace(
-            owner.status, ready_replicas=len(ready), available_replicas=len(ready) - too_new
-        )
-        self._view.write(replace(owner, status=status))
+
+def finish_surge(view: DrainProjection, released: Pod, moment: Moment) -> None:
+    """Remove a released pod and start its successors, unless they are missing or failing."""
+    new_pods = surge.list_new_pods(view, released)
+    are_starting = (p.node_name and workload_health.is_starting(view, p, moment) for p in new_pods)
+    if surge_failure.has_replacement(view, released) and all(are_starting):
+        _write_pod(view, released, None, moment)
+        for pod in new_pods:
+            _write_pod(view, pod, _make_ready(pod, moment), moment)
+
+
+def _make_ready(pod: Pod, moment: Moment) -> Pod:
+    ready = TimedCondition("Ready", "True", last_transition_time=moment.wall)
+    status = PodStatus("Running", conditions=(ready,), start_time=pod.status.start_time)
+    return replace(pod, status=status)
+
+
+def _write_pod(view: DrainProjection, old: Pod | None, new: Pod | None, moment: Moment) -> None:
+    """Write a pod, and the status of the objects that count it."""
+    if (pod := new or old) is None:
+        return
+    if new is None:
+        view.delete(pod)
+    else:
+        view.write(new)
+    healthy, present = (
+        _is_healthy(new) - _is_healthy(old),
+        (new is not None) - (old is not None),
+    )
+    for pdb in drain.get_pdbs(view, pod):
+        expected = 0 if pdb.spec.needs_scale else present
+        if healthy or expected:
+            current = pdb.status.current_healthy + healthy
+            status = replace(
+                pdb.status,
+                current_healthy=current,
+                expected_pods=pdb.status.expected_pods + expected,
+                disruptions_allowed=0
+                if pdb.sync_error
+                else max(current - pdb.status.desired_healthy, 0),
+            )
+            view.write(replace(pdb, status=status))
+    _count_available(view, old or pod, moment)
+
+
+def _count_available(view: DrainProjection, pod: Pod, moment: Moment) -> None:
+    """The status of a ReplicaSet is read only under ``minReadySeconds``."""
+    owner = get_owner(view, pod)
+    if not isinstance(owner, ReplicaSet) or not (min_ready_s := owner.spec.min_ready_seconds):
+        return
+    ready = [p for p in surge.list_unreleased(view, [owner]) if p.is_ready]
+    too_new = sum(moment.is_recent(p.ready_changed_at, min_ready_s) for p in ready)
+    status = replace(
+        owner.status, ready_replicas=len(ready), available_replicas=len(ready) - too_new
+    )
+    view.write(replace(owner, status=status))
 
 
 def will_start(scenario: DrainScenario, pod: Pod) -> bool:

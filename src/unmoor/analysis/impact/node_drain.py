@@ -22,7 +22,14 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drain
 from unmoor.policy.drain.drainers import Drainer
 from unmoor.policy.drain.waits import Wait
-from unmoor.policy.pod_moves import availability, client_waits, decision, patience, surge_start
+from unmoor.policy.pod_moves import (
+    availability,
+    client_waits,
+    decision,
+    patience,
+    surge,
+    surge_start,
+)
 from unmoor.policy.pod_moves.floor import get_workload_floor
 from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
 from unmoor.policy.verdict import Reason
@@ -84,9 +91,17 @@ def get_workload(view: View, pod: Pod) -> Workload | None:
 def count_ready(view: View, pod: Pod) -> int:
     """Count the ready pods of the pod's workload or Job."""
     if workload := get_workload(view, pod):
-        return workload.count_serving(view) + int(pod.is_released and pod.is_ready)
+        return workload.count_serving(view) + sum(p.is_ready for p in _list_released(view, pod))
     owner = pod.metadata.controller
     return workload_health.count_ready(view, owner.uid) if owner else int(pod.is_ready)
+
+
+def _list_released(view: View, pod: Pod) -> list[Pod]:
+    """Return the released pods of the pod's ReplicaSet, which may include the pod."""
+    owner = surge.find_adopter(view, pod) if pod.is_released else get_owner(view, pod)
+    if isinstance(owner, ReplicaSet):
+        return surge.list_released_from(view, owner)
+    return [pod] if pod.is_released else []
 
 
 class GroupDrainer:
@@ -249,8 +264,8 @@ class _GroupDrain:
         if is_held_by_pdb:
             hold = drain.explain_pdb_block(view, pod, drain.get_pdbs(view, pod))
         else:
-            ctx = self._get_context()
-            hold = Message(answer.describe_hold(ctx, pod, move), move.remedy)
+            cause = answer.describe_hold(self._get_context(), pod, move)
+            hold = Message(cause, answer.describe_fix(view, pod, move))
         return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_held_by_pdb)
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.impact import findings, node_drain, timing
-from unmoor.analysis.impact.controllers import DrainScenario, add_stand_in_nodes
+from unmoor.analysis.impact.controllers import DrainScenario, add_stand_in_nodes, finish_surge
 from unmoor.analysis.impact.node_drain import GroupDrainer, PodFate
 from unmoor.analysis.impact.placement import Placer
 from unmoor.analysis.impact.projection import DrainProjection
@@ -27,6 +27,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -84,7 +85,12 @@ def predict_nodes(view: View, moment: Moment, scope: Scope) -> Iterator[NodePred
     projection, successors = DrainProjection(source), Successors(source, moment)
     placer, drainer = Placer(source, scope), GroupDrainer()
     timeouts = pods.get_stuck_timeouts(source)
+    released = [pod for pod in source.all(PODS).values() if pod.is_released and not pod.is_deleting]
     for node in filter(None, map(source.node, scope.nodes)):
+        # The drains take turns, so the surges that other nodes have begun are over by now.
+        elsewhere = (pod.key for pod in released if pod.node_name != node.name)
+        for pod in filter(None, map(projection.all(PODS).get, elsewhere)):
+            finish_surge(projection, pod, moment)
         evicted = pods.filter_evictable(projection.pods_on(node.name), moment, timeouts)
         placements, cordoned = placer.place(node, evicted), _cordon(node, scope)
         scenario = DrainScenario(

@@ -45,7 +45,7 @@ from unmoor.policy.drain import do_not_disrupt, drain, pdb_deadlock
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes import observe_mode, pause
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves import surge_eligibility, surge_failure
 from unmoor.policy.schedules import drain_timing, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -335,7 +335,7 @@ def _collect_causes(
 def _surge_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
     for pod in candidate.pods:
         if (decision := surge_eligibility.decide(view, pod)) and decision.keeps_node:
-            remedy = surge_advice.describe_remedy(view, pod, decision)
+            remedy = surge_failure.describe_obstacle_remedy(view, pod, decision)
             cause = _Cause(*pods.get_top_owner(view, pod), Reason.SURGE_BLOCKED, remedy)
             yield cause, _annotate(pod, {names.SURGE: names.FALSE})
 

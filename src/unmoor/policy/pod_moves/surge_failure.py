@@ -22,8 +22,10 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drain import drain
 from unmoor.policy.pod_moves import surge, surge_eligibility, surge_timeout
+from unmoor.policy.pod_moves.surge_eligibility import SurgeDecision
 from unmoor.policy.pod_moves.surge_rejections import (
     MAX_REJECTION_CHARS,
+    PERMISSION_REMEDY,
     describe_rejection,
     find_rejection,
     is_denial,
@@ -183,8 +185,21 @@ def describe_problem(view: View, pod: Pod, moment: Moment) -> str | None:
     )
 
 
+def describe_obstacle_remedy(view: View, pod: Pod, decision: SurgeDecision) -> str:
+    """Return the action that frees a node which is kept because its pod cannot surge yet."""
+    if view.identity.awaits_surge_kinds:
+        return PERMISSION_REMEDY
+    if decision.is_rollout:
+        return "finish or undo its rollout"
+    _, source = surge_eligibility.get_annotation(view, pod) or ("", "the pod")
+    return f"set the annotation {names.SURGE} of {source} to true, false or best-effort"
+
+
 def describe_remedy(view: View, pod: Pod) -> str:
     """Without a surge, a pod that lacks its image or its configuration would still not start."""
+    request = None if pod.is_released else surge_eligibility.decide(view, pod)
+    if request and request.obstacle and request.keeps_node:
+        return describe_obstacle_remedy(view, pod, request)
     new_pods = surge.list_new_pods(view, pod) if pod.is_released else ()
     errors = {workload_health.get_start_error(new) for new in new_pods}
     if not errors.isdisjoint(PULL_ERRORS):

@@ -143,16 +143,21 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> s
     if move.reason is Reason.PDB_BLOCKED:
         return move.remedy
     is_failing = floor_waits.describe_problem(ctx, pod)
-    remedy = move.remedy or ("fix that cause and keep retrying" if is_failing else "keep retrying")
-    if move.reason is Reason.SURGE_FAILED or (move.note and pod.is_released):
-        remedy = surge_failure.describe_remedy(view, pod)
-    elif not move.remedy and drain.left_s is not None:
+    fix = describe_fix(view, pod, move)
+    remedy = fix or ("fix that cause and keep retrying" if is_failing else "keep retrying")
+    if not fix and drain.left_s is not None:
         reserved_s = min(pod.grace_s, drain.max_grace_s) + reclaim.MARGIN_S
         end = add_seconds(ctx.moment.wall, drain.left_s - reserved_s)
         remedy += f", until {rfc3339(end)} at most"
     if is_eviction_blocked(view, pod):
         return remedy
     return f"{remedy}, or {escape}"
+
+
+def describe_fix(view: View, pod: Pod, move: PodMove) -> str:
+    """Return what a user must change for the pod to go, or "" if that is not known."""
+    has_failed = move.reason is Reason.SURGE_FAILED or (move.note and pod.is_released)
+    return surge_failure.describe_remedy(view, pod) if has_failed else move.remedy
 
 
 def _describe_giving_way(pod: Pod, move: PodMove) -> str:
