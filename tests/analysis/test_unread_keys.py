@@ -117,6 +117,13 @@ def test_only_a_label_takes_a_namespace_out_of_the_webhook(command, field, value
     assert remedy in report
 
 
+@pytest.mark.parametrize("value", ["false", "flase"])
+def test_a_misspelt_opt_out_of_a_node_is_reported(value):
+    report = read_report(cluster(POOL, annotated(NODE, {names.WEBHOOK: value}), *REST), "check")
+
+    assert ('use "false" to opt out' in report) is (value == "flase")
+
+
 def test_a_grace_period_that_every_node_has_is_not_reported():
     members = busy_node("a", terminationGracePeriod="60m")
     pool = rolled_pool(template={"terminationGracePeriod": "1h"})

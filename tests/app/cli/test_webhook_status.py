@@ -149,6 +149,17 @@ async def test_status_names_a_pod_that_a_stopped_webhook_has_left_released(clust
     assert "kubectl delete pod web-a" in report["problems"][0]["remedy"]
 
 
+async def test_status_names_a_pod_that_a_killed_drain_has_left_released(cluster):
+    await add_held_node(cluster, "a", held_s=60)
+    await cluster.api.patch(kinds.NODES.ref("a"), {"spec": {"unschedulable": None}})
+    marks = {"labels": {names.SURGING: "drain"}, "annotations": {names.SURGE_HASH: "abc"}}
+    await cluster.api.patch(kinds.PODS.ref("web-a", "default"), {"metadata": marks})
+
+    [problem] = (await read_status(cluster))["problems"]
+
+    assert problem["remedy"].startswith("run `unmoor drain a` again")
+
+
 async def test_status_reports_a_second_controller_with_the_webhook(cluster):
     await add_lease(cluster, names.WEBHOOK_REACHABLE)
     await add_lease(cluster, names.WEBHOOK_REACHABLE, names.RESCUE_LEASE, "rescue", "rescue-0")

@@ -102,7 +102,8 @@ def check_value(subject: str, kind: str, key: str, value: str) -> Iterator[Mista
 
 
 def _check_choice(subject: str, kind: str, key: str, value: str, stated: str) -> Iterator[Mistake]:
-    if key == names.WORKLOAD_PROTECTION and spelling.fold(value) not in {names.TRUE, names.FALSE}:
+    is_opt_out = key == names.WORKLOAD_PROTECTION or (key == names.WEBHOOK and kind != "Namespace")
+    if is_opt_out and spelling.fold(value) not in {names.TRUE, names.FALSE}:
         remedy = 'use "false" to opt out, or "true" to keep the protections'
         yield Mistake("key-ignored", subject, f"{stated}, so the protections still apply", remedy)
     elif key == names.SURGE and not _is_surge_value(value):

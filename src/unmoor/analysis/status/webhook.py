@@ -28,6 +28,7 @@ from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drain.drainers import is_opted_out
+from unmoor.policy.verdict import Method
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
 _NETWORK_REMEDY = (
@@ -96,7 +97,7 @@ def _check_released_pods(
     view: View, moment: Moment, *, has_controller: bool | None
 ) -> Iterator[SetupProblem]:
     for pod in view.sorted(PODS):
-        if pod.metadata.labels.get(names.SURGING) != names.SURGED_BY_WEBHOOK:
+        if pod.metadata.labels.get(names.SURGING) not in {names.SURGED_BY_WEBHOOK, Method.DRAIN}:
             continue
         if cause := describe_abandonment(view, pod, moment, has_controller=has_controller):
             remedy = describe_remedy(view, pod, has_controller=has_controller)
