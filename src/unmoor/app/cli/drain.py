@@ -126,7 +126,7 @@ def _validate_timeout(
     is_flag=True,
     help=(
         "Evict pods as fast as their PDBs allow, as kubectl does. A workload without a PDB may "
-        "lose all its pods at once."
+        "lose all its pods at once. If unmoor's webhook runs, it still keeps the floors."
     ),
 )
 @click.option(
@@ -275,6 +275,8 @@ async def _dry_run(options: DrainCliOptions) -> bool:
     if results and options.output != "json":
         forecast = impact_text.format_forecast(impact, has_unmoor=not options.ignore_floors)
         terminal.echo_lines(("", *forecast))
+        if options.ignore_floors:
+            terminal.echo("This assumes that unmoor's webhook does not run, since it keeps floors.")
         if options.allow_pending:
             terminal.echo("With --allow-pending, this assumes a new node for pods without room.")
         if options.command is not None:
