@@ -102,11 +102,12 @@ CASES = {
     "one rollout": ("RESTORE old", [OLD, STARTING, ROLLING], {"v1": 1, "v2": 1}),
     "two rollouts": ("KEEP old", [OLD, ROLLING], {"v1": 0, "v2": 1}),
     "two rollouts that have finished": ("EVICT old", [OLD, ROLLED], {"v1": 0, "v2": 1}),
-    "a finished rollout and a protected pod": (
-        "KEEP old",
-        [released(annotations=PROTECTED), ROLLED],
+    "a finished rollout deletes a protected pod": (
+        "RESTORE old",
+        [KEPT, ROLLED],
         {"v1": 0, "v2": 1},
     ),
+    "an unfinished one does not": ("KEEP old", [KEPT, ROLLING], {"v1": 0, "v2": 1}),
     "a rollout has left room for a sibling only": (
         "KEEP old",
         [OLD, SIBLING, ROLLING],

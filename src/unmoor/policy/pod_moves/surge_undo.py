@@ -86,8 +86,7 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
         return UndoStep(UndoAction.KEEP, pod, cause)
     if refusal := _describe_refusal(view, pod, pod, moment):
         return _evict_once_replaced(view, pod, moment, f"it cannot be restored {refusal}")
-    is_scaled_to_zero = not surge.get_desired(view, pod) and drain.is_eviction_blocked(view, pod)
-    if is_scaled_to_zero or _is_recreated(view, pod, adopter):
+    if _awaits_deletion(view, pod, adopter, moment) or _is_recreated(view, pod, adopter):
         # The ReplicaSet deletes it, as it would have without the surge.
         return UndoStep(UndoAction.RESTORE, pod)
     step = _restore_if_safe(view, pod, adopter, moment)
@@ -167,6 +166,17 @@ def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
     """An eviction now could remove this pod while its ReplicaSet deletes the other one."""
     is_waiting = pod.is_released and surge.is_restored(pod)
     return is_waiting and not surge_timeout.is_late(view, pod, moment)
+
+
+def _awaits_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> bool:
+    """Return whether a rollout or a scale-down has ended the pod, but it cannot be evicted.
+
+    A ReplicaSet respects neither PDBs nor annotations, so only the release still keeps the pod.
+    """
+    if not surge.get_desired(view, pod) and drain.is_eviction_blocked(view, pod):
+        return True
+    is_obsolete = not adopter.spec.desired and surge.is_replaced(view, pod)
+    return is_obsolete and get_pod_protection(pod, moment) is not None
 
 
 def _is_recreated(view: View, pod: Pod, adopter: ReplicaSet) -> bool:
