@@ -71,7 +71,7 @@ class ServerJudge:
         if (pod := get_evicted_pod(entry)) is None or not self._is_decided_by_unmoor(pod, writer):
             return None
         self.set_time()
-        return self.judge.rule(pod)
+        return self.judge.rule(pod, is_by_client=not writer)
 
     def list_rulings(self, entry: WriteRecord, writer: str) -> list[Ruling]:
         """The start of a drain also costs the pods that depend on their node's load balancer."""

@@ -97,15 +97,17 @@ class Judge:
         rulings = (self.rule(pod, together_with=pods[:index]) for index, pod in enumerate(pods))
         return [r for r in rulings if r and (r.row or r.available < r.floor.pods)]
 
-    def rule(self, pod: JSON, together_with: Sequence[JSON] = ()) -> Ruling | None:
+    def rule(
+        self, pod: JSON, together_with: Sequence[JSON] = (), *, is_by_client: bool = False
+    ) -> Ruling | None:
         """Return None if the pod has no protection, or nothing drains its node."""
         objects = self.objects
         workload, node = workloads.find_workload(objects, pod), objects.get_node(pod)
         if workload is None or node is None or workloads.is_opted_out(objects, pod, workload):
             return None
         drain = drainers.find_drain(self.timeline, node, has_webhook=self.has_webhook)
-        if drain is None and is_released(pod):
-            # A surge goes on after cluster-autoscaler has given its node back.
+        if drain is None and is_released(pod) and not is_by_client:
+            # unmoor finishes a surge after cluster-autoscaler has given its node back.
             drain = Drain(Drainer.AUTOSCALER, node, objects.now_s, (), None)
         if drain is None:
             return None
