@@ -94,7 +94,7 @@ async def test_a_manual_drain_that_times_out_leaves_the_surge_to_the_webhook(clu
     await drainer.run(deadline_s=None, timeout_s=START_S / 2)
 
     assert (cluster.fewest, len(seen)) == ({"web": 1}, 2)
-    assert "the webhook runs it" in events[-1].message
+    assert "it belongs to the webhook" in events[-1].message
 
 
 async def attempt_scale_down(cluster, attempt_s=10):

@@ -68,7 +68,7 @@ class SurgeUndoer:
             view = await self._read(namespaces, list(nodes))
             for key in [key for key in waiting if self._is_skipped(view, key)]:
                 waiting.remove(key)
-                cause = "the webhook runs it while the node is cordoned"
+                cause = "it belongs to the webhook, whose controller undoes it after an uncordon"
                 yield UndoResult(key, UndoAction.KEEP, cause)
             if await self._unmark_successors(view, waiting):
                 view = await self._read(namespaces, list(nodes))

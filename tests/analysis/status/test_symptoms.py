@@ -145,7 +145,7 @@ INCIDENTS = {
     deploy_a_crash: ("Deployment default/web", "CrashLoopBackOff"),
     fill_the_quota: ("has 4 of 5 pods ready", "exceeded quota"),
     refuse_a_database: ("StatefulSet default/db has no ready pod", "refused"),
-    misspell_settings: ("has a mistake", "unmoor.maxDisruptedNodes", "unmoor.pause"),
+    misspell_settings: ("is misconfigured", "unmoor.maxDisruptedNodes", "unmoor.pause"),
 }
 
 

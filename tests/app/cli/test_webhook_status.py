@@ -80,7 +80,7 @@ async def test_the_settings_are_read_in_the_namespace_of_the_controller(cluster)
 
     [problem] = (await read_status(cluster))["problems"]
 
-    assert problem["cause"].startswith("a setting has a mistake")
+    assert problem["cause"].startswith("a setting is misconfigured")
     assert "unmoor.webhookCordonWait" in problem["cause"]
 
 

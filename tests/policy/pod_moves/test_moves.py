@@ -130,11 +130,11 @@ RESTARTING = [flapping(f"web-{index}", kind="StatefulSet") for index in range(4)
 REGISTERING = [PAIR, local_service(), host(since_s=10)]
 
 
-def registering_under_pdb(needed):
-    """Return a Deployment of 8, one of whose pods is on a node that no load balancer knows yet."""
+def unreachable_under_pdb(needed, other_node=None):
+    """Return a Deployment of 8, one of whose pods is on a node outside its load balancer."""
     replicas = [replica(f"web-{index}") for index in range(7)]
     budget = edit(pdb(allowed=8 - needed), status={"desiredHealthy": needed, "currentHealthy": 8})
-    new = [host("c", since_s=10), replica("web-7", on="c")]
+    new = [other_node or host("c", since_s=10), replica("web-7", on="c")]
     return [replicas, new, deployment(8), local_service(), budget]
 
 
@@ -325,8 +325,13 @@ def build_context(objects, options, *, has_started):
         settings={"unmoor.loadBalancerWait": "5m"},
         waited_s=170,
     ),
-    row("nor does it count for a PDB", move("WAIT", "cannot reach yet"), registering_under_pdb(7)),
-    row("which may not need it", EVICT, registering_under_pdb(6)),
+    row("nor does it count for a PDB", move("WAIT", "cannot reach"), unreachable_under_pdb(7)),
+    row("which may not need it", EVICT, unreachable_under_pdb(6)),
+    row(
+        "a node that has left it for its drain does not count either",
+        move("WAIT", "cannot reach"),
+        unreachable_under_pdb(7, node("c", disruption="other", labels=EXCLUDED)),
+    ),
     row("other Services reach it at once", EVICT, PAIR, host(since_s=10)),
     row("a node that a user deletes keeps the majority", move("WAIT", "majority"), QUORUM, DELETED),
     row("so does one that its command deletes", move("WAIT"), QUORUM, DELETED_BY_COMMAND),

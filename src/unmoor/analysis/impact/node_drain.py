@@ -265,7 +265,7 @@ class _GroupDrain:
             hold = drain.explain_pdb_block(view, pod, drain.get_pdbs(view, pod))
         else:
             cause = answer.describe_hold(self._get_context(), pod, move)
-            hold = Message(cause, answer.describe_fix(view, pod, move))
+            hold = Message(cause, answer.describe_required_change(view, pod, move))
         return PodFate(self._remaining[uid], move, hold=hold, is_held_by_pdb=is_held_by_pdb)
 
 

@@ -5,7 +5,7 @@
 | pods stay Pending, or a workload stays below its floor | ``workloads`` |
 | a pool is not ready, or its launches or its rollout fail | this one |
 | a due node makes no progress without a hold | ``progress`` |
-| a setting has a mistake | this one |
+| a setting is misconfigured | this one |
 | a node is down, or its removal is stuck | ``nodes`` |
 """
 
@@ -138,7 +138,7 @@ def _check_settings(view: View, setup: Setup) -> Iterator[SetupProblem]:
             continue
         # There is only one ConfigMap with settings, and its long name would fill the headline.
         place = "" if mistake.rule == "setting-invalid" else f" of {mistake.subject}"
-        cause = f"a setting{place} has a mistake: {mistake.cause}"
+        cause = f"a setting{place} is misconfigured: {mistake.cause}"
         yield build_problem(ProblemKind.SETTING, Message(cause, mistake.remedy), [mistake.subject])
     yield from _group_ignored(minor)
 

@@ -276,7 +276,7 @@ async def _dry_run(options: DrainCliOptions) -> bool:
         forecast = impact_text.format_forecast(impact, has_unmoor=not options.ignore_floors)
         terminal.echo_lines(("", *forecast))
         if options.ignore_floors:
-            terminal.echo("This assumes that unmoor's webhook does not run, since it keeps floors.")
+            terminal.echo("This forecast ignores unmoor's webhook, which would keep the floors.")
         if options.allow_pending:
             terminal.echo("With --allow-pending, this assumes a new node for pods without room.")
         if options.command is not None:

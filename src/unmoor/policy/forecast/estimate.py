@@ -133,7 +133,7 @@ def count_at_once(limits: RoundLimits, at: datetime) -> tuple[int, Control]:
 
 
 def list_linked_pools(view: View, pool: NodePool) -> set[str]:
-    """Return the pools whose nodes an estimate for this one must include, since it awaits them."""
+    """Return the names of the pools that roll before this one, or share its topology key."""
     key = domains.get_key(pool)
     sharing = {p.name for p in view.sorted(NODE_POOLS) if key and domains.get_key(p) == key}
     return sharing | {earlier.name for earlier in order.list_earlier(view, pool)}

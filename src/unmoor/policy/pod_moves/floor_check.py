@@ -11,6 +11,9 @@ from unmoor.policy.pod_moves.types import MoveContext
 from unmoor.policy.workloads import pod_groups, workload_health
 from unmoor.policy.workloads.workload_health import Workload
 
+_BRIEFLY_UNREACHABLE = (ReplicaState.REGISTERING, ReplicaState.EXCLUDED_BY_DRAIN)
+"""A node that a user has excluded from load balancers is left out, since that may never end."""
+
 
 class FloorCheck(NamedTuple):
     """Compares a workload's available pods with its floor.
@@ -32,7 +35,7 @@ class FloorCheck(NamedTuple):
     partner: Workload | None = None
     """Another StatefulSet of the same controller that lacks a pod, so that this one must wait."""
     needed_by_pdb: int = 0
-    """What the pod's PDB requires, while it counts pods that no load balancer reaches yet."""
+    """What the pod's PDB requires, while it counts pods that no load balancer reaches."""
 
     @property
     def with_pod(self) -> int:
@@ -41,7 +44,11 @@ class FloorCheck(NamedTuple):
     @property
     def spare(self) -> int:
         """How many further pods could go with this one."""
-        return self.after_evictions - max(self.needed, self.needed_by_pdb)
+        return self.after_evictions - self._required
+
+    @property
+    def _required(self) -> int:
+        return max(self.needed, self.needed_by_pdb)
 
     @property
     def holds(self) -> bool:
@@ -60,7 +67,7 @@ class FloorCheck(NamedTuple):
         """Whether this or a later pod may have to wait. A member of a quorum can fail any time."""
         after_all_drains = self.with_pod - self.replicas.queued
         keeps_quorum = self.floor.majority > 0 and self.needed > 1
-        return after_all_drains < self.needed or keeps_quorum or self.partner is not None
+        return after_all_drains < self._required or keeps_quorum or self.partner is not None
 
 
 def check_floor(ctx: MoveContext, pod: Pod) -> FloorCheck | None:
@@ -111,7 +118,7 @@ def _check_gangs(ctx: MoveContext, replica: Pod) -> FloorCheck | None:
         # The gang is down, and may not start before all its pods have moved. Its pods may still
         # serve by themselves, so the last one waits.
         check = _compare(ctx, floor, ctx.measure(floor), [replica], ctx.evicting)
-        return check._replace(needed=1)
+        return check._replace(needed=1, needed_by_pdb=0)
     # One gang must be able to move, however many of the workload's pods it has.
     others = max(floor.replicas - len(gang), 1)
     floor = floor._replace(pods=min(floor.pods, others), majority=min(floor.majority, others))
@@ -123,6 +130,7 @@ def _compare(
 ) -> FloorCheck:
     """``moving`` are the pod and the replicas that stop serving with it."""
     min_state = _get_min_state(ctx, replicas.states.get(moving[0].uid))
+    has_unreachable = any(replicas.counts[s] for s in _BRIEFLY_UNREACHABLE if s < min_state)
     return FloorCheck(
         floor,
         replicas,
@@ -130,14 +138,12 @@ def _compare(
         without_pod=replicas.count(min_state, without=moving),
         after_evictions=replicas.count(min_state, without=[*moving, *evicting]),
         moving=len(moving),
-        needed_by_pdb=_count_needed_by_pdb(ctx, moving[0], floor, replicas),
+        needed_by_pdb=_count_needed_by_pdb(ctx, moving[0], floor) if has_unreachable else 0,
     )
 
 
-def _count_needed_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor, replicas: Availability) -> int:
-    """One pod may always be away, since a PDB may also select other workloads."""
-    if not replicas.counts[ReplicaState.REGISTERING]:
-        return 0
+def _count_needed_by_pdb(ctx: MoveContext, pod: Pod, floor: Floor) -> int:
+    """Return ``desiredHealthy``, but spare one pod, since a PDB may also select other workloads."""
     needed = (pdb.status.desired_healthy for pdb in pdb_bypass.get_binding_pdbs(ctx.view, pod))
     return min(max(needed, default=0), floor.replicas - 1)
 

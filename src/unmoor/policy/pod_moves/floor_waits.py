@@ -100,7 +100,7 @@ def _describe_rule(check: FloorCheck) -> str:
     if check.costs_majority:
         return f"{floor.workload} must keep its majority"
     if check.after_evictions >= check.needed:
-        return f"the PDB of {floor.workload} counts pods that its load balancer cannot reach yet"
+        return f"the PDB of {floor.workload} counts pods that its load balancer cannot reach"
     return f"{floor.workload} moves {pluralize(floor.batch_size, 'pod')} at a time (maxUnavailable)"
 
 

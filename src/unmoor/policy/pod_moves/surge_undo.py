@@ -169,7 +169,7 @@ def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
 
 
 def _awaits_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> bool:
-    """Return whether a rollout or a scale-down has ended the pod, but it cannot be evicted.
+    """Return whether the pod is obsolete after a rollout or scale-down, but cannot be evicted.
 
     A ReplicaSet respects neither PDBs nor annotations, so only the release still keeps the pod.
     """

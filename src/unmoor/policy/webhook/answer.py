@@ -143,7 +143,7 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> s
     if move.reason is Reason.PDB_BLOCKED:
         return move.remedy
     is_failing = floor_waits.describe_problem(ctx, pod)
-    fix = describe_fix(view, pod, move)
+    fix = describe_required_change(view, pod, move)
     remedy = fix or ("fix that cause and keep retrying" if is_failing else "keep retrying")
     if not fix and drain.left_s is not None:
         reserved_s = min(pod.grace_s, drain.max_grace_s) + reclaim.MARGIN_S
@@ -154,7 +154,7 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> s
     return f"{remedy}, or {escape}"
 
 
-def describe_fix(view: View, pod: Pod, move: PodMove) -> str:
+def describe_required_change(view: View, pod: Pod, move: PodMove) -> str:
     """Return what a user must change for the pod to go, or "" if that is not known."""
     has_failed = move.reason is Reason.SURGE_FAILED or (move.note and pod.is_released)
     return surge_failure.describe_remedy(view, pod) if has_failed else move.remedy
