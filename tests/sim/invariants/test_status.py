@@ -101,7 +101,8 @@ async def test_a_status_that_omits_a_lasting_symptom_is_caught(cluster, incident
     bugs = {"none": lambda r: r, "silent": lambda r: replace(r, problems=(), holds=())}
 
     incident(cluster)
-    violated = await judge(cluster, status.LASTING_S + 90, bugs)
+    second_check_s = status.AFTER_HOLD_S if incident is drift_while_paused else 0
+    violated = await judge(cluster, status.LASTING_S + second_check_s + 90, bugs)
 
     assert violated == {"none": set(), "silent": {status.LISTS_SYMPTOMS}}
 

@@ -40,6 +40,8 @@ RECHECK_INTERVAL_S = 20 * MINUTE
 """A symptom that goes on, and a cluster that stays healthy, are checked again after this long."""
 STARTING_S = 45.0
 """A pod or NodeClaim that is younger than this is part of an ordinary deploy or scale-up."""
+AFTER_HOLD_S = 2 * MINUTE
+"""Once a node's hold has expired, the status gives the controller this long to start a command."""
 
 
 class ListedStatus(NamedTuple):
@@ -55,6 +57,7 @@ class Symptom(NamedTuple):
     description: str
     objects: tuple[str, ...]
     progress: object = None
+    may_have_been_held: bool = False
 
 
 class StatusChecker:
@@ -69,6 +72,7 @@ class StatusChecker:
         self._truth, self._read_status, self._report = truth, read_status, report
         self._sampled_at = self._found_healthy_at = -inf
         self._due_at: dict[Symptom, float] = {}
+        self._unlisted: set[Symptom] = set()
         truth.tally.declare((LISTS_SYMPTOMS, LISTS_NOTHING_ELSE))
 
     async def sample(self) -> None:
@@ -89,7 +93,12 @@ class StatusChecker:
         for symptom in [s for s, due_at in self._due_at.items() if due_at <= now_s]:
             self._due_at[symptom] = now_s + RECHECK_INTERVAL_S
             self._truth.tally.count(LISTS_SYMPTOMS)
-            if listed.objects.isdisjoint(symptom.objects):
+            if not listed.objects.isdisjoint(symptom.objects):
+                self._unlisted.discard(symptom)
+            elif symptom.may_have_been_held and symptom not in self._unlisted:
+                self._unlisted.add(symptom)
+                self._due_at[symptom] = now_s + AFTER_HOLD_S
+            else:
                 message = f"for 10 minutes, {symptom.description}, but the status lists only"
                 self._report(LISTS_SYMPTOMS, f"{message} {[*listed.problems]}")
 
@@ -226,7 +235,8 @@ def _check_due_nodes(truth: GroundTruth) -> Iterator[Symptom]:
         if is_due and pool and truth.may_disrupt(node) and not truth.is_leaving(node):
             objects = _format_ref(node), _format_ref(pool)
             commands = truth.command_counts.total()
-            yield Symptom(f"{objects[0]} has been drifted without a command", objects, commands)
+            description = f"{objects[0]} has been drifted without a command"
+            yield Symptom(description, objects, commands, may_have_been_held=True)
 
 
 def _is_drifted(claim: JSON) -> bool:
