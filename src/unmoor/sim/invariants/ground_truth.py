@@ -128,6 +128,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     """By NodeClaim UID: the launch attempt in each of its versions."""
     cordoned_by: dict[str, str] = {}
     """By node UID: the writer of the current cordon."""
+    uncordoned_by_others: set[str] = set()
+    """The UIDs of the nodes that another client has uncordoned, and not cordoned again."""
     pods_changed_at: dict[str, float] = {}
     """By node name: when one of its pods was last added, changed or removed."""
     command_counts: Counter[str] = msgspec.field(default_factory=Counter)
@@ -467,8 +469,12 @@ class GroundTruth(msgspec.Struct, eq=False):
         was_cordoned = bool(entry.old and entry.old["spec"].get("unschedulable"))
         if not node["spec"].get("unschedulable"):
             self.cordoned_by.pop(uid_of(node), None)
+            if was_cordoned and not writer:
+                self.uncordoned_by_others.add(uid_of(node))
         elif not was_cordoned:
             self.cordoned_by[uid_of(node)] = writer or USER
+            if not writer:
+                self.uncordoned_by_others.discard(uid_of(node))
         if is_deleting(node) and self.is_managed_node(node):
             self.deleted_nodes.add(name_of(node))
         if has_taint(node, names.TO_BE_DELETED) and writer and self.is_managed_node(node):

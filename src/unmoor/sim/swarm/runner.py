@@ -528,9 +528,10 @@ class SwarmRun:
             await self._until(is_done, LIVENESS_LIMIT_S)
 
     def _check_user_cordons(self) -> None:
-        """A user's cordon stays until a user removes it."""
+        """A user's cordon stays until a user or cluster-autoscaler removes it."""
+        cordons = self._user.cordons - self._truth.uncordoned_by_others
         for node in self._truth.all("Node"):
-            if uid_of(node) in self._user.cordons and not node["spec"].get("unschedulable"):
+            if uid_of(node) in cordons and not node["spec"].get("unschedulable"):
                 message = f"a user's cordon on node {name_of(node)} was removed"
                 self._checker.report("a-cordon-of-a-person-stays", message)
 
