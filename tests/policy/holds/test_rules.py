@@ -280,6 +280,18 @@ def test_a_failed_surge(objects, options, expected):
 
 
 @table(
+    row("its pool has no mark", held("PDB")),
+    row("its pool is marked", [], ADOPTED),
+    row("its pod asks for a surge", [], replica(annotations=ASKING)),
+)
+def test_a_cordon_lets_no_command_surge_past_a_pdb(objects, options, expected):
+    cordoned = [node(is_cordoned=True), WEB, deployment(), pdb()]
+    webhook = {"identity": {"has_webhook": True}}
+
+    assert check("pdbs", [cordoned, objects], options | webhook) == expected
+
+
+@table(
     row(
         "a rollout",
         held("rolling out", "no timeout ends this wait", ends=WITH_CAUSE),

@@ -62,7 +62,7 @@ def _find(ctx: HoldContext, candidate: Candidate) -> Iterator[tuple[Hold, Iterab
             continue
         if not has_multiple and (
             concurrency.is_pdb_in_use(view, candidate, pod, pdbs[0])
-            or surge_eligibility.passes_pdb(view, pod, pdbs[0])
+            or surge_eligibility.passes_pdb_in_command(view, pod, pdbs[0])
             or (is_repair and unready_pods.will_recover(view, node, pdbs[0], cache.moment))
         ):
             continue

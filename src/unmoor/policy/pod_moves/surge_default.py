@@ -31,11 +31,17 @@ def list_pools(view: View, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> li
 
 
 def applies_to(view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> bool:
-    if view.settings.surges_on_every_node:
-        return True
     node = view.node(node_name)
     if node is not None and drainers.is_guarded(view, node):
         return not is_turned_off(view, node_name, scope)
+    return applies_to_commands(view, node_name, scope)
+
+
+def applies_to_commands(view: View, node_name: str, scope: SurgeScope) -> bool:
+    """A command follows the pool's marks, even on a node that another client has cordoned."""
+    if view.settings.surges_on_every_node:
+        return True
+    node = view.node(node_name)
     pool = view.node_pool(node.node_pool_name) if node else None
     return (
         pool is not None and not view.identity.is_surge_forbidden and is_wanted(view, pool, scope)

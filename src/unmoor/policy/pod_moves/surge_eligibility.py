@@ -425,6 +425,15 @@ def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     return decision.is_annotated or _may_pass(view, pod, pdb)
 
 
+def passes_pdb_in_command(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    """The webhook's defaults for a cordoned node end once a command drains it."""
+    return passes_pdb(view, pod, pdb) and (
+        get_annotation(view, pod) is not None
+        or rollout_deadline.overrides_pdb(view, pod, pdb)
+        or surge_default.applies_to_commands(view, pod.node_name, SurgeScope.PAST_PDBS)
+    )
+
+
 def find_strict_pdb(view: View, pod: Pod) -> PodDisruptionBudget | None:
     """Return the only PDB of a Deployment's pod, if its surge may pass that only at a deadline."""
     pdbs, deployment = drain.get_pdbs(view, pod), get_deployment(view, pod)
