@@ -455,6 +455,7 @@ class SwarmRun:
         if self._controls is not None:
             await self._controls.check_end(self._user, self._chaos)
         if self._applications is not None:
+            await surges.remove_short_timeout(self._user.api, self._scenario)
             await self._applications.check_end()
         if self._endless is None:
             await work.set_max_wait(self._user, None)

@@ -11,11 +11,12 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from unmoor.model import handover, kinds, names
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.runtime.middleware import ApiCall
-from unmoor.runtime.ports import ApiError
+from unmoor.runtime.ports import Api, ApiError
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.fixtures import Manifest
@@ -49,6 +50,7 @@ class SurgeRequest(NamedTuple):
 
 
 NONE = SurgeRequest({}, {})
+TIMEOUT_SETTING, TOO_SHORT = "timing.surgeTimeout", "5s"
 
 
 def draw_request(seed: int) -> SurgeRequest:
@@ -56,10 +58,17 @@ def draw_request(seed: int) -> SurgeRequest:
     rng = Random(f"swarm/surges/{seed}")
     if rng.randrange(4):
         return NONE
-    settings = {"timing.surgeTimeout": rng.choice(("5s", "2m", "10m"))}
+    settings = {TIMEOUT_SETTING: rng.choice((TOO_SHORT, "2m", "10m"))}
     if rng.randrange(3):
         return SurgeRequest(settings, {names.SURGE: names.TRUE})
     return SurgeRequest(settings | {"unmoor.surge": "all"}, {})
+
+
+async def remove_short_timeout(api: Api, scenario: SwarmScenario) -> None:
+    """No timeout moves a single replica, so it rightly stays while every surge times out."""
+    if scenario.settings.get(TIMEOUT_SETTING) == TOO_SHORT:
+        ref = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE)
+        await api.patch(ref, {"data": {TIMEOUT_SETTING: None}})
 
 
 def with_defaults(scenario: SwarmScenario) -> SwarmScenario:
