@@ -65,10 +65,19 @@ def with_template(**pod_spec):
 
 def with_replicas(count, capacity_type=names.SPOT, zones=("eu-west-1a", "eu-west-1b")):
     objects, facts = with_template()
-    main, node, *_, replica_set = objects
+    main, node, *_, member, replica_set = objects
     main["spec"]["template"]["spec"]["requirements"] = [requirement(names.ZONE, *zones)]
     node["metadata"]["labels"][names.CAPACITY_TYPE] = capacity_type
     replica_set["spec"]["replicas"] = count
+    for index in range(1, count):
+        name = f"db-{index}"
+        objects.append(member | {"metadata": member["metadata"] | {"name": name, "uid": name}})
+    return objects, facts
+
+
+def with_missing_replicas(count):
+    objects, facts = with_template()
+    objects[-1]["spec"]["replicas"] = 1 + count
     return objects, facts
 
 
@@ -178,6 +187,7 @@ CASES = [
         with_surge("true"),
         with_surge("true", claim={"terminationGracePeriod": "1h"}),
     ),
+    ("adopt-floor-keeps-node", with_missing_replicas(2), with_missing_replicas(0)),
     ("adopt-work-delays-node", cluster(pod("step", "a", restartPolicy="Never")), cluster()),
     ("adopt-pod-keeps-node", with_template(schedulingGates=[{"name": "a"}]), with_template()),
     ("adopt-pod-keeps-node", with_volume(names.HOSTNAME), with_volume(names.ZONE)),

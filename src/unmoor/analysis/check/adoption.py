@@ -18,6 +18,7 @@ from unmoor.model import gitops, handover, karpenter_v1, names
 from unmoor.model.cloudprovider import price_status
 from unmoor.model.config.settings import BY_KEY
 from unmoor.model.core.meta import JSON, Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import ReplacementSpec
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited
@@ -34,10 +35,13 @@ from unmoor.policy.cost import estimated_prices
 from unmoor.policy.cost.savings import NodePricer
 from unmoor.policy.drain import do_not_disrupt, max_wait
 from unmoor.policy.holds import circuit_breakers
+from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.jobs import running_work
 from unmoor.policy.modes import handover_state, observe_mode, pause, permission
 from unmoor.policy.modes.karpenter_lease import KarpenterStatus
 from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.policy.pod_moves.decision import REPLICA_REASONS, decide_before_drain
+from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.provisioning import limits, offerings
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.selection.availability import MAX_ZONE_MARKUP, find_spread_workload
@@ -50,6 +54,7 @@ MAX_PROBLEM_CHARS = 500
 MAX_SMALL_POOL_NODES = 33
 """Up to this many nodes, an average node is over 3% of the pool's price."""
 SURGE_RULE = "adopt-surge-keeps-node"
+FLOOR_RULE = "adopt-floor-keeps-node"
 CLUSTER_RULES = (
     "adopt-no-controller",
     "adopt-no-karpenter-lease",
@@ -111,6 +116,7 @@ def list_differences(cluster: CheckContext, facts: HandoverFacts, name: str) -> 
         *_check_fields(written, pool),
         *_check_pods(cluster, nodes),
         *_check_surges(cluster.view, nodes),
+        *_check_floors(cluster, nodes),
         *_check_claims(nodes),
         *_check_sizes(cluster, nodes),
         *_check_node_count(written, nodes),
@@ -246,6 +252,24 @@ def _check_surges(view: View, nodes: Iterable[Candidate]) -> Iterator[Difference
             "terminationGracePeriod"
         )
         yield make_difference(SURGE_RULE, cause, remedy, held)
+
+
+def _check_floors(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator[Difference]:
+    """Most clusters have a broken workload, so these holds do not make the adoption unsafe."""
+    ctx, kept = HoldContext(cluster.view, cluster.moment, Method.DRIFT), list[Pod]()
+    for candidate in (c for c in nodes if not is_kept_by_karpenter(cluster, c)):
+        moves = ctx.build_move_context(candidate)
+        for pod in ctx.list_evictable(candidate):
+            move = decide_before_drain(moves, pod)
+            if move.action is MoveAction.KEEP and move.reason in REPLICA_REASONS:
+                kept.append(pod)
+    if kept:
+        cause = (
+            f"{join_limited(cluster.group_by_workload(kept))} cannot spare or replace a pod now, "
+            "and so would keep a drifted node, which Karpenter would drain"
+        )
+        remedy = f"fix the failing pods, or annotate with {names.WORKLOAD_PROTECTION}=false"
+        yield make_difference(FLOOR_RULE, cause, remedy, (pod.node_name for pod in kept))
 
 
 def _check_claims(nodes: Iterable[Candidate]) -> Iterator[Difference]:

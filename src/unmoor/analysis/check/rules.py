@@ -828,6 +828,13 @@ ADOPTION_RULES = {
         page="disruption/surge.md",
         needs_adoption=True,
     ),
+    "adopt-floor-keeps-node": Rule(
+        Severity.INFO,
+        "a workload that keeps a drifted node until its failing pods recover",
+        "drift waits for the workload",
+        page="disruption/workloads.md",
+        needs_adoption=True,
+    ),
     "adopt-claims-pending": Rule(
         Severity.INFO,
         (
