@@ -86,7 +86,7 @@ def decide(view: View, pod: Pod, moment: Moment) -> UndoStep:
         return UndoStep(UndoAction.KEEP, pod, cause)
     if refusal := _describe_refusal(view, pod, pod, moment):
         return _evict_once_replaced(view, pod, moment, f"it cannot be restored {refusal}")
-    if _awaits_deletion(view, pod, adopter, moment) or _is_recreated(view, pod, adopter):
+    if _is_kept_only_by_release(view, pod, adopter, moment) or _is_recreated(view, pod, adopter):
         # The ReplicaSet deletes it, as it would have without the surge.
         return UndoStep(UndoAction.RESTORE, pod)
     step = _restore_if_safe(view, pod, adopter, moment)
@@ -168,7 +168,7 @@ def is_being_adopted(view: View, pod: Pod, moment: Moment) -> bool:
     return is_waiting and not surge_timeout.is_late(view, pod, moment)
 
 
-def _awaits_deletion(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> bool:
+def _is_kept_only_by_release(view: View, pod: Pod, adopter: ReplicaSet, moment: Moment) -> bool:
     """Return whether the pod is obsolete after a rollout or scale-down, but cannot be evicted.
 
     A ReplicaSet respects neither PDBs nor annotations, so only the release still keeps the pod.

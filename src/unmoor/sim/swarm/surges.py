@@ -50,7 +50,9 @@ class SurgeRequest(NamedTuple):
 
 
 NONE = SurgeRequest({}, {})
-TIMEOUT_SETTING, TOO_SHORT = "timing.surgeTimeout", "5s"
+TIMEOUT_SETTING = "timing.surgeTimeout"
+FAILING_TIMEOUT = "5s"
+"""No pod starts within this time, so every surge times out."""
 
 
 def draw_request(seed: int) -> SurgeRequest:
@@ -58,7 +60,7 @@ def draw_request(seed: int) -> SurgeRequest:
     rng = Random(f"swarm/surges/{seed}")
     if rng.randrange(4):
         return NONE
-    settings = {TIMEOUT_SETTING: rng.choice((TOO_SHORT, "2m", "10m"))}
+    settings = {TIMEOUT_SETTING: rng.choice((FAILING_TIMEOUT, "2m", "10m"))}
     if rng.randrange(3):
         return SurgeRequest(settings, {names.SURGE: names.TRUE})
     return SurgeRequest(settings | {"unmoor.surge": "all"}, {})
@@ -66,7 +68,7 @@ def draw_request(seed: int) -> SurgeRequest:
 
 async def remove_short_timeout(api: Api, scenario: SwarmScenario) -> None:
     """No timeout moves a single replica, so it rightly stays while every surge times out."""
-    if scenario.settings.get(TIMEOUT_SETTING) == TOO_SHORT:
+    if scenario.settings.get(TIMEOUT_SETTING) == FAILING_TIMEOUT:
         ref = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE)
         await api.patch(ref, {"data": {TIMEOUT_SETTING: None}})
 
