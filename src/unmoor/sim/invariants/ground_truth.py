@@ -26,6 +26,8 @@ from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.apiserver.storage import ResourceTable, WriteRecord
 from unmoor.sim.invariants.tally import Tally
 
+_DRAIN_TAINTS = (names.DISRUPTED, names.KARPENTER_DISRUPTED, names.TO_BE_DELETED)
+
 
 class InvariantTolerances(msgspec.Struct, kw_only=True):
     """The margins that the invariants allow in one run, for example for a stale cache or a wrong
@@ -117,7 +119,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     bound_at: dict[str, float] = {}
     """By pod UID."""
     evicted: set[str] = set()
-    """UIDs of the pods whose eviction by unmoor was admitted."""
+    """UIDs of the pods that unmoor has evicted, or that any client has evicted during a drain."""
     eviction_counts: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
     """Admitted evictions by (node name, owner UID)."""
     evictions_before_binding: dict[str, int] = {}
@@ -396,6 +398,8 @@ class GroundTruth(msgspec.Struct, eq=False):
         node = pod["spec"].get("nodeName", "")
         if node and controller_ref(pod).get("kind") != "DaemonSet":
             self.pods_changed_at[node] = self.time_s()
+        if self._is_eviction_during_drain(entry):
+            self.record_eviction(pod)
         needed_capacity = entry.old is not None and self._needs_capacity(entry.old)
         if needed_capacity and (entry.type == "DELETED" or not self._needs_capacity(pod)):
             self.needed_capacity_until[uid_of(pod)] = self.time_s()
@@ -408,6 +412,12 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.bound_at[uid_of(pod)] = self.time_s()
             if evictions := self.eviction_counts[pod["spec"]["nodeName"], owner_uid(pod)]:
                 self.evictions_before_binding[uid_of(pod)] = evictions
+
+    def _is_eviction_during_drain(self, entry: WriteRecord) -> bool:
+        if get_evicted_pod(entry) is None or not typed(entry.obj).has_eviction_condition:
+            return False
+        node = self.get("Node", _get_node_name(entry.obj))
+        return node is not None and is_cordoned(node)
 
     def _record_node_claim(self, entry: WriteRecord, writer: str) -> None:
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
@@ -592,6 +602,11 @@ def get_evicted_pod(entry: WriteRecord) -> JSON | None:
 
 def has_taint(node: JSON, key: str) -> bool:
     return any(taint["key"] == key for taint in node["spec"].get("taints") or ())
+
+
+def is_cordoned(node: JSON) -> bool:
+    is_tainted = any(has_taint(node, key) for key in _DRAIN_TAINTS)
+    return is_tainted or is_deleting(node) or bool(node["spec"].get("unschedulable"))
 
 
 def _get_node_name(pod: JSON) -> str:

@@ -7,6 +7,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.moment import MINUTE
 from unmoor.sim.invariants.ground_truth import (
     get_status,
+    is_cordoned,
     is_observed,
     is_serving,
     is_workload,
@@ -17,7 +18,7 @@ from unmoor.sim.invariants.ground_truth import (
 from unmoor.sim.invariants.judge import workloads
 from unmoor.sim.invariants.judge.facts import get_start_s, shows_error
 from unmoor.sim.invariants.judge.objects import get_condition, get_node_name, parse_time
-from unmoor.sim.invariants.judge.timeline import MAX_RETRY_S, Timeline, is_cordoned
+from unmoor.sim.invariants.judge.timeline import MAX_RETRY_S, Timeline
 from unmoor.sim.invariants.judge.workloads import Workload
 
 INVARIANT = "a-blocked-drain-is-reported"

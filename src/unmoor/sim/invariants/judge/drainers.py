@@ -17,13 +17,14 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     has_taint,
     is_active,
+    is_cordoned,
     is_deleting,
     list_drained,
     name_of,
     pool_name,
 )
 from unmoor.sim.invariants.judge.objects import get_condition, get_labels, parse_time
-from unmoor.sim.invariants.judge.timeline import Timeline, is_cordoned
+from unmoor.sim.invariants.judge.timeline import Timeline
 from unmoor.sim.invariants.methods import command_method, is_cost_driven, is_eventual
 from unmoor.sim.invariants.repair import is_for_unhealthy_node
 

@@ -13,6 +13,7 @@ from unmoor.sim.invariants.ground_truth import (
     has_condition,
     has_taint,
     is_active,
+    is_cordoned,
     is_deleting,
     is_serving,
     is_unschedulable,
@@ -244,12 +245,6 @@ class Timeline:
 
 
 _WAIT_MARKS = {names.WAITING_SINCE, names.WAITING_FOR}
-_DRAIN_TAINTS = (names.DISRUPTED, names.KARPENTER_DISRUPTED, names.TO_BE_DELETED)
-
-
-def is_cordoned(node: JSON) -> bool:
-    is_tainted = any(has_taint(node, key) for key in _DRAIN_TAINTS)
-    return is_tainted or is_deleting(node) or bool(node["spec"].get("unschedulable"))
 
 
 def get_creation_error(owner: JSON) -> str:
