@@ -31,8 +31,6 @@ _RULES = ("rollout-order", "shared-halt")
 
 def find_hold(ctx: DisruptionContext, pool: NodePool) -> Hold | None:
     """Return why other pools keep this one from getting its new template."""
-    if ctx.follows_karpenter:
-        return None
     holds = find.find_holds(HoldContext.for_pass(ctx, Method.DRIFT), pool, table.select(*_RULES))
     return next(iter(holds), None)
 
