@@ -259,6 +259,14 @@ def test_the_pause_of_a_node_concerns_only_that_node():
     assert [missed.nodes for missed in find_missed(view, moment())] == [(first.name,)]
 
 
+@pytest.mark.parametrize(("on_pool", "is_missed"), [(False, False), (True, True)])
+def test_only_the_window_of_a_pod_gives_way_before_the_expiry(on_pool, is_missed):
+    closed = window("02:00", "04:00")
+    view = beside(cohort(1, 3, "1", annotations=closed if on_pool else None), namespace(closed))
+
+    assert bool(list(find_missed(view, moment()))) is is_missed
+
+
 def test_the_forecast_counts_the_interval_after_the_last_drain():
     objects = cohort(1, 0.5, "1", annotations=HOURLY)
 

@@ -272,11 +272,16 @@ def switchover_overdue(c):
 
 
 @case("switchover", "shop/db-1", "stop wait go go wait | stop stop go", "drift")
-def switchover_missed_before(c):
-    leader(c)
+def switchover_missed_before(c, requested_s=-10):
+    leader(c, requested_s)
     excluded = {"a": NodeExclusion(ExclusionReason.INELIGIBLE)}
     failed = builders.disruption("other", phase=Phase.CANCELLED, finished_at=at(-100))
     c.add(replace_fields(failed, status__excluded=excluded, status__cause=NO_SWITCHOVER))
+
+
+@case("switchover", "shop/db-1", "stop stop go go wait | stop stop go", "drift")
+def switchover_retry_overdue(c):
+    switchover_missed_before(c, requested_s=-121)
 
 
 @case("pod-annotations", names.DO_NOT_DISRUPT, ALWAYS)

@@ -3,7 +3,7 @@
 Its rolling update keeps six pods, and adds two.
 """
 
-from tests.support.builders import moment, pdb
+from tests.support.builders import moment, node, pdb
 from tests.support.policy.tables import (
     FULL_QUOTA,
     OPT_OUT,
@@ -26,7 +26,8 @@ from tests.support.policy.tables import (
 from unmoor.model import names
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.pod_moves import decision
+from unmoor.policy.pod_moves import decision, optional_surge
+from unmoor.policy.pod_moves.floor_check import check_floor
 from unmoor.policy.pod_moves.types import MoveContext, RolloutState, Template, VoluntaryDrain
 from unmoor.policy.schedules import durations
 
@@ -166,6 +167,18 @@ LATE = web([unready(f"web-{i}", 11 * MINUTE) for i in (6, 7, 8)], surging(since_
 )
 def test_a_futile_surge_is_undone_and_does_not_fail(objects, options, expected):
     assert decide(objects, options) == expected
+
+
+@table(
+    row("its PDB allows the only eviction", False),
+    row("but not a second one", True, replica("web-1", on="a")),
+)
+def test_whether_a_drain_may_need_a_surge(objects, options, expected):
+    view = build_view([web(objects), one_at_a_time(), node(is_cordoned=True)], options)
+    pod = view.pods_on("a")[0]
+    ctx = MoveContext(view, VoluntaryDrain(view.node("a"), "drift", ago(60)), moment())
+
+    assert optional_surge.may_be_needed(view, pod, check_floor(ctx, pod)) is expected
 
 
 @table(
