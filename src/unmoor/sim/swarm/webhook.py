@@ -14,8 +14,7 @@ from unmoor.runtime.ports import ApiError, Unreachable
 from unmoor.sim import kubectl_drain
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.drain_clients import HABITS, DrainClient
-from unmoor.sim.invariants.ground_truth import is_workload, name_of
-from unmoor.sim.invariants.judge.timeline import is_cordoned
+from unmoor.sim.invariants.ground_truth import is_cordoned, is_workload, name_of
 from unmoor.sim.swarm.chaos import ChaosRunner
 
 AUTOSCALER = "scales down"
