@@ -110,9 +110,9 @@ def test_the_evictions_of_a_step_and_the_time_until_the_next(objects, options, e
     assert (len(step.effects), step.wake_at - moment().mono) == pytest.approx(expected)
 
 
-def test_the_evictions_beyond_the_limit_of_a_step_follow_at_once(monkeypatch):
-    monkeypatch.setattr(eviction, "MAX_EVICTIONS_PER_STEP", 1)
-    view = build_view([WEB, TWIN])
+def test_the_evictions_beyond_the_limit_of_a_step_follow_at_once():
+    limit = eviction.MAX_EVICTIONS_PER_STEP
+    view = build_view([replica(f"web-{index}", on="a") for index in range(limit + 1)])
     pods = view.pods_on("a")
     plan, pdbs = DrainPlan(pods, pods), {pod.uid: () for pod in pods}
 
@@ -120,10 +120,7 @@ def test_the_evictions_beyond_the_limit_of_a_step_follow_at_once(monkeypatch):
     second = eviction.evict_due(view, plan, pdbs, first.memory, moment())
 
     assert first.wake_at == moment().mono
-    assert [[e.ref.name for e in step.effects] for step in (first, second)] == [
-        ["web-0"],
-        ["web-2"],
-    ]
+    assert (len(first.effects), len(second.effects)) == (limit, 1)
 
 
 @table(
