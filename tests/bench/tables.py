@@ -126,10 +126,9 @@ def render_drains(figures: Figures) -> str:
 
 def describe_load(figures: Figures) -> str:
     return (
-        "All seeds ran at once, with a higher CPU priority than the machine's other work, at a "
-        f"mean load average of {figures['mean load']}. A cluster that is starved of CPU does "
-        "worse: its drains take twice as long, the webhook can lose its Lease, and some workloads "
-        "fall below their floor."
+        f"All seeds ran at once, at a mean load average of {figures['mean load']}. A cluster that "
+        "is starved of CPU does worse: its drains take twice as long, the webhook can lose its "
+        "Lease, and some workloads fall below their floor."
     )
 
 
