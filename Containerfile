@@ -1,4 +1,4 @@
-# docker buildx build --platform linux/amd64,linux/arm64 -f Containerfile -t REGISTRY/unmoor:0.10.0 --push .
+# docker buildx build --platform linux/amd64,linux/arm64 -f Containerfile -t REGISTRY/unmoor:0.11.0 --push .
 # tests/e2e/test_containerfile.py runs these steps without a container engine.
 ARG BASE=docker.io/library/python:3.15-slim
 ARG RUST=docker.io/library/rust:1.100-slim

@@ -89,7 +89,7 @@ spec:
               app.kubernetes.io/name: unmoor
       containers:
         - name: unmoor
-          image: "unmoor:0.10.0"
+          image: "unmoor:0.11.0"
           imagePullPolicy: IfNotPresent
           args:
             - run

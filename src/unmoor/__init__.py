@@ -11,4 +11,4 @@ importing it is cheap.
 
 __all__ = ["__version__"]
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"

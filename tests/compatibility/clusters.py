@@ -14,6 +14,7 @@ import yaml
 
 from tests.support.app import usage_dumps
 from tests.support.app.kubectl_dumps import encode_list
+from tests.support.app.maintenance import PatchedCluster, create_environment
 from tests.support.lifecycle.usage import RecordedCluster
 from tests.support.scenarios import objects
 from tests.support.scenarios.surge import keep_new_pods_unready
@@ -49,8 +50,8 @@ CONSOLIDATE = {"spec": {"disruption": {"consolidateAfter": "0s"}}}
 SETTLE_S = 900
 SURGE_TIMEOUT_S = 60
 MAX_WAIT_S = 300
-WORKLOAD_WAIT_S = 1200
 PACE_S = 600
+PATCH_PHASES = ("Draining", "Running", "Returning", "Recovering", "Done")
 PAUSE_ENDS = {(): "2026-01-05T08:08:00Z", ("default",): "2026-01-05T08:10:00Z"}
 """The end of each pause, by the pools that it names."""
 COMMITMENTS = """\
@@ -383,21 +384,6 @@ async def _wait_with_deadline(cluster):
     return {"deadline": states["waiting"]}
 
 
-async def _waiting_workload(cluster):
-    """A drifted node has waited for a single replica whose new pods never become ready."""
-    await start_pool(cluster, 1, "3")
-    cluster.configure(
-        unmoor__maxWait=f"{WORKLOAD_WAIT_S}s",
-        unmoor__driftCanary="false",
-        timing__surgeTimeout=f"{SURGE_TIMEOUT_S}s",
-    )
-    keep_new_pods_unready(cluster)
-    await cluster.run_for(5)
-    _drift(cluster)
-    await cluster.run_for(WORKLOAD_WAIT_S / 2)
-    return {"kept": _encode(cluster)}
-
-
 async def _ranked_nodes(cluster):
     """Leave a node of each rank: a spot node, an on-demand node, and an empty one."""
     await start_pool(cluster, 2, "7", "7")
@@ -511,6 +497,15 @@ async def _held_without_room(cluster):
     return {"unschedulable": _encode(cluster)}
 
 
+async def _killed_patch(phase, env):
+    """``drain --exec`` has patched node a, and is killed once node b has reached this phase."""
+    cluster = PatchedCluster(env)
+    await cluster.start()
+    cluster.exit_with()
+    await cluster.kill_when(lambda: f'"{phase}"' in cluster.get_stored("b"), reboots=False)
+    return {phase.lower(): _encode(cluster)}
+
+
 def record_fortnight():
     """Return a dump with the daily record of a control pool, and of a pool adopted after a week."""
     cluster = RecordedCluster("web", "batch")
@@ -573,9 +568,9 @@ SCENARIOS = (
     ("beside", "zones", _paced_rollout),
     ("beside", "canary", _unused_canary),
     ("beside", "command", _replanned_command),
-    ("beside", "workload", _waiting_workload),
     ("webhook", "held", _held_surge),
     ("webhook", "held", _held_without_room),
+    *(("patch", "killed", functools.partial(_killed_patch, phase)) for phase in PATCH_PHASES),
 )
 
 
@@ -585,6 +580,8 @@ def write_clusters(release):
     async def play(mode, scenario):
         if mode == "webhook":
             opening = WebhookCluster()
+        elif mode == "patch":
+            opening = create_environment()
         elif scenario is _partial_drain:
             opening = SimulatedCluster(ROOM_MODES[mode])
         else:

@@ -15,7 +15,8 @@ async def upgrade(cluster, path):
     """Restore the cluster, and start a replica, which waits for the Lease of the release."""
     stored = read_cluster(path)
     assert names.SURGED_BY_WEBHOOK in str(by_name(stored["items"], "Pod"))
-    assert "unmoor.dev/held-since" in str(by_name(stored["items"], "Node"))
+    wait = names.HELD_SINCE if path.parent.name == "0.9.0" else names.WAITING_FOR
+    assert wait in str(by_name(stored["items"], "Node"))
     await restore(cluster, stored)
     cluster.fewest = dict(cluster.count_ready())
     await cluster.start("new")

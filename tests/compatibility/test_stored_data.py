@@ -14,7 +14,6 @@ from tests.compatibility.clusters import (
     PAUSE_ENDS,
     ROOM_MODES,
     RUNNING,
-    WORKLOAD_WAIT_S,
     get_phase,
     is_ready,
     read_cluster,
@@ -53,6 +52,8 @@ CUSTOM_KINDS = (
 )
 OBSERVED_S = 600
 """Long enough for several drift polls."""
+WORKLOAD_WAIT_S = 1200
+"""The ``unmoor.maxWait`` of the cluster in which a node waits for a workload."""
 AFTERMATH_S = 30
 """Long enough for a few passes of the disruption controller."""
 
@@ -393,7 +394,11 @@ def test_a_waiting_node_is_replaced_when_its_work_is_gone(path):
 def test_a_wait_ends_at_the_deadline_that_was_announced(path):
     stored = read_cluster(path)
     [node] = by_name(stored["items"], "Node").values()
-    since = datetime.fromisoformat(node["metadata"]["annotations"][names.WAITING_SINCE])
+    marks = node["metadata"]["annotations"]
+    stored_since = marks.get(names.WAITING_SINCE)  # Releases up to 0.9.0 stored it by itself.
+    since = datetime.fromisoformat(
+        stored_since or json.loads(marks[names.WAITING_FOR])["node"]["since"]
+    )
     waited_s = (datetime.fromisoformat(stored["takenAt"]) - since).total_seconds()
 
     after, _, drifted = upgrade(path, stored, AFTERMATH_S, is_done=has_finished)

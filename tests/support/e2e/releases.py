@@ -18,6 +18,7 @@ COMMITS = {
     "0.7.0": "ef38d241",
     "0.8.0": "4332e694",
     "0.9.0": "af4dadb3",
+    "0.10.0": "5c805649",
 }
 _MAIN = "import unmoor.app.cli as c, sys; assert c.__file__.startswith(sys.path[0]); c.main()"
 PROGRAM = (sys.executable, "-P", "-c", _MAIN)
