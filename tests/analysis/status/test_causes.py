@@ -130,6 +130,11 @@ SYMPTOMS = {
         "shop/db has no ready pod",
         "the finalizer example.com/backup",
     ),
+    "such a member of a workload that still has its floor": (
+        [owner("db", 3, "StatefulSet"), with_meta(member(0), **FINALIZED), member(1), member(2)],
+        "shop/db has 2 of 3 pods ready",
+        "pod shop/db-0 is stuck in Terminating",
+    ),
     "a member that fails after a long wait for a node": (
         bound_late("ImagePullBackOff"),
         "shop/db has no ready pod",

@@ -105,6 +105,12 @@ def warning(age_s, name="warning", uid=None):
     )
 
 
+def slow_pod(deleted_s, *, is_standalone=True):
+    """Return a pod that may need an hour to stop, and a deleted NodeClaim with that period."""
+    claim = claim_with_period(deleted_at=ago(deleted_s), is_ours=is_standalone)
+    return claim, edit(replica(), spec={"terminationGracePeriodSeconds": 3600})
+
+
 def recordoned(age_s):
     taint = {"key": names.UNSCHEDULABLE, "effect": "NoSchedule", "timeAdded": rfc3339(ago(age_s))}
     earlier = {names.WAITING_FOR: encode_waits(HOUR, asked_s=2 * age_s)}
@@ -133,6 +139,14 @@ def recordoned(age_s):
     row("before the deadline", HELD, marked(KARPENTER), ending_in(41)),
     row("a grace period before the deadline", GAVE_WAY, marked(KARPENTER), ending_in(40)),
     row("unstamped deadline", GAVE_WAY, marked(KARPENTER), claim_with_period(deleted_at=ago(3570))),
+    row(
+        "a pod that needs the whole period",
+        GAVE_WAY,
+        marked(KARPENTER),
+        *slow_pod(1, is_standalone=False),
+    ),
+    row("the same in standalone mode", HELD, marked(KARPENTER), *slow_pod(1789)),
+    row("half of that period", GAVE_WAY, marked(KARPENTER), *slow_pod(1790)),
     row("spot", HELD, marked(KARPENTER, labels=SPOT), deleted_claim(79)),
     row("end of the notice", GAVE_WAY, marked(KARPENTER, labels=SPOT), deleted_claim(80)),
     row("cordoned spot", HELD, marked(held_s=80, labels=SPOT)),

@@ -155,10 +155,12 @@ class WorkloadCheck:
         ready = _list_ready_siblings(view, pods) if is_daemon_set else workload.list_serving(view)
         serving = {_get_revision(pod) for pod in ready}
         for pod in pods:
-            if pod.is_deleting or pod.is_gated or view.get_failed_node(pod.pinned_node):
+            if pod.is_gated or view.get_failed_node(pod.pinned_node):
                 continue
             has_error = bool(workload_health.get_start_error(pod) or pod.restarted_containers)
-            if pod.status.phase == "Pending":
+            if pod.is_deleting:
+                is_stuck = workload.keeps_names  # A member is not replaced while it exists.
+            elif pod.status.phase == "Pending":
                 is_stuck = has_error or not workloads.has_begun(pod)
             else:
                 is_overdue = workload_health.get_unready_s(pod, self._moment) >= PROGRESS_DEADLINE_S

@@ -170,7 +170,7 @@ def get_limits(view: View, node: Node, since: datetime, username: str = "") -> L
         end = min(notice.end, termination or notice.end)
         return Limits(Patience.ENDLESS, end, notice.length_s * forced_drain.MAX_GRACE_SHARE)
     if drainer is Drainer.KARPENTER or node.has_taint(names.KARPENTER_REBOOTING):
-        return Limits(Patience.MAX_WAIT, termination)
+        return Limits(Patience.MAX_WAIT, termination, _get_max_grace_s(view, node))
     return Limits(Patience.ENDLESS if drainer is Drainer.AUTOSCALER else Patience.CORDON)
 
 
@@ -293,6 +293,17 @@ def _get_karpenter_deadline(view: View, node: Node) -> datetime | None:
         block and add_seconds(block.deleted_at, capacity_blocks.NOTICE_S),
     )
     return min(filter(None, ends), default=None)
+
+
+def _get_max_grace_s(view: View, node: Node) -> float:
+    """Return how much of the ``terminationGracePeriod`` a pod's grace period may claim.
+
+    Karpenter deletes a pod in time for its whole grace period, so holding it longer gains nothing.
+    In standalone mode, nothing deletes a pod before the period has ended.
+    """
+    claim, period_s = view.node_claim_for_node(node), forced_drain.get_grace_period_s(view, node)
+    is_standalone = claim is not None and bool(claim.managed_by)
+    return period_s * forced_drain.MAX_GRACE_SHARE if is_standalone and period_s else inf
 
 
 def _get_termination_time(view: View, node: Node) -> datetime | None:
