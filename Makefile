@@ -24,6 +24,7 @@ SOAK ?= install system-packages controlplane chart-tools +swarm-fresh +swarm-shu
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
+SWARM := PYTHONDONTWRITEBYTECODE= $(PY) -m tests.swarm
 PYTEST_PARALLEL := $(PYTEST) -n $(WORKERS) --dist worksteal
 # The tests of a module share a control plane, so a module stays on one worker.
 PYTEST_E2E := $(PYTEST) -n $(E2E_WORKERS) --dist loadfile --no-loadscope-reorder -rfEs --durations=10
@@ -60,16 +61,16 @@ tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make 
 
 .PHONY: swarm
 swarm: $(STAMP) ## Run random simulated clusters and check invariants (SEEDS=1-6)
-	@$(BIN)/unmoor swarm --seeds $(SEEDS)
+	@$(SWARM) --seeds $(SEEDS)
 
 .PHONY: swarm-fresh
 swarm-fresh: $(STAMP) ## Run 200 seeds derived from the commit hash (COMMIT=TEXT picks others); require every method, phase and fault
 	@seeds=$$($(PY) hack/ci/fresh_seeds.py "$(COMMIT)") && echo "seeds $$seeds, derived from $(COMMIT)" && \
-		$(BIN)/unmoor swarm --seeds $$seeds --hours 1 --jobs $(WORKERS) --coverage
+		$(SWARM) --seeds $$seeds --hours 1 --jobs $(WORKERS) --coverage
 
 .PHONY: swarm-shutdowns
 swarm-shutdowns: $(STAMP) ## Run 60 seeds with node shutdowns; require every outcome and fault
-	@$(BIN)/unmoor swarm --shutdowns --seeds $(SHUTDOWN_WIDE) --hours 0.5 --jobs $(WORKERS) --coverage
+	@$(SWARM) --shutdowns --seeds $(SHUTDOWN_WIDE) --hours 0.5 --jobs $(WORKERS) --coverage
 
 ##@ Develop
 
@@ -261,7 +262,7 @@ ci-slow: $(STAMP) ## The slow tests of .ci/run
 
 .PHONY: ci-swarm
 ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=7-10)
-	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
+	@$(SWARM) --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
 
 .PHONY: ci-promise
 ci-promise: $(STAMP) ## The cases of `make promise` that .ci/run has: the fixed ones and a sample of the others

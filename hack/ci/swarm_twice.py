@@ -3,7 +3,7 @@
 This is the only check that catches set or dict ordering that affects a decision. For each seed, a
 digest of every write (time, client, content) is compared. The first differing line is reported.
 
-    python hack/ci/swarm_twice.py --seeds 1-12 [other options of `unmoor swarm`]
+    python hack/ci/swarm_twice.py --seeds 1-12 [other options of `python -m tests.swarm`]
 """
 
 import argparse
@@ -11,18 +11,17 @@ import os
 import subprocess
 import sys
 from itertools import zip_longest
-from pathlib import Path
 
 HASH_SEEDS = ("1", "2")
 TIMEOUT_S = 3600
 """In .ci/run, the runs get only the CPU time that other stages leave unused."""
-UNMOOR = Path(sys.executable).with_name("unmoor")
+SWARM = (sys.executable, "-m", "tests.swarm")
 
 
 def start(seeds: str, hash_seed: str, options: list[str]) -> subprocess.Popen[str]:
     """Start one single-process swarm; the two runs execute in parallel."""
     return subprocess.Popen(
-        [str(UNMOOR), "swarm", "--seeds", seeds, "--jobs", "1", "--output", "json", *options],
+        [*SWARM, "--seeds", seeds, "--jobs", "1", "--output", "json", *options],
         env={**os.environ, "PYTHONHASHSEED": hash_seed, "NO_COLOR": "1", "COLUMNS": "100"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -32,7 +31,9 @@ def start(seeds: str, hash_seed: str, options: list[str]) -> subprocess.Popen[st
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Compare one swarm under two hash seeds.")
-    parser.add_argument("--seeds", default="1-12", help="range of seeds, as in `unmoor swarm`")
+    parser.add_argument(
+        "--seeds", default="1-12", help="range of seeds, as in `python -m tests.swarm`"
+    )
     args, options = parser.parse_known_args()
     seeds = args.seeds
 

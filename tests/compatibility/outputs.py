@@ -119,17 +119,9 @@ def reports(release, directory):
 
 def simulations(_release, _directory):
     section = new_section()
-    for command, arguments in {
-        "demo": ("--pace", "0"),
-        "swarm": ("--seeds", "1-1", "--hours", "0.1", "--jobs", "1", "--coverage"),
-    }.items():
-        process = subprocess.run(
-            [*UNMOOR, command, *arguments, "-o", "json"],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        add_output(section, command, process.stdout)
+    command = [*UNMOOR, "demo", "--pace", "0", "-o", "json"]
+    process = subprocess.run(command, capture_output=True, text=True, check=False)
+    add_output(section, "demo", process.stdout)
     return section
 
 

@@ -25,15 +25,14 @@ PYTHON_API = {
     "unmoor": "__version__",
     "unmoor.app.agent.process": "AgentTelemetry",
     "unmoor.app.cli": "main",
-    "unmoor.app.replay.world": "Restored",
-    "unmoor.app.survey": "Controller LeftOut Options Survey Unread assemble from_files",
+    "unmoor.sim.replay.world": "Restored",
     "unmoor.cloud.plugins": "CloudContext",
     "unmoor.host.drop_ins": "DropIns",
     "unmoor.host.logind": "DbusLogind",
     "unmoor.host.state_file": "StateFile",
     "unmoor.lifecycle.shutdown.protocol": "Log Notice Record",
     "unmoor.model.fencing": "FencingTarget PowerState",
-    "unmoor.model.pod": "Pod PodSpec PodStatus",
+    "unmoor.model.core.pod": "Pod PodSpec PodStatus",
     "unmoor.policy.shutdown.config": "Bucket Config Parsed parse",
     "unmoor.policy.shutdown.status": (
         "disrupted is_announced_by_kubelet is_disrupted not_ready rejected stopping terminated "
@@ -41,8 +40,10 @@ PYTHON_API = {
     ),
     "unmoor.runtime.clock": "SystemClock",
     "unmoor.runtime.ports": "Cloud CloudError Fencing Unreachable",
-    "unmoor.runtime.shutdown_driver": "ShutdownDriver",
-    "unmoor.runtime.shutdown_ports": "Killer LocalNode ShutdownPorts",
+    "unmoor.runtime.shutdown.driver": "ShutdownDriver",
+    "unmoor.runtime.shutdown.ports": "Killer LocalNode ShutdownPorts",
+    "unmoor.snapshot.loader": "SnapshotOptions assemble from_files",
+    "unmoor.snapshot.types": "ClusterSnapshot MissingKind NodeAutoscaler SkippedInput",
 }
 REDFISH_CONFIG = """\
 defaults:

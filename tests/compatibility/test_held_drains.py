@@ -6,9 +6,9 @@ a controller. ``force`` stands for that.
 
 from tests.compatibility.clusters import read_cluster, restore
 from tests.compatibility.test_stored_data import by_name, each_cluster, list_surge_marks
+from tests.invariants.ground_truth import name_of
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
 from unmoor.model import names
-from unmoor.sim.invariants.ground_truth import name_of
 
 
 async def upgrade(cluster, path):

@@ -31,14 +31,38 @@ SAMPLE_VALUES = (
     *("https://example.com", "arn:aws:iam::123456789012:role/example", COMMITMENTS),
 )
 """Every setting accepts one of these that is not its default."""
-INTENDED_BREAKS = []
-"""The changelog has an upgrade step for each. Empty this list when you pin a release."""
+INTENDED_BREAKS = {
+    "unmoor swarm": None,
+    "swarm": None,
+    "unmoor.app.replay.world:": "unmoor.sim.replay.world:",
+    "unmoor.app.survey:assemble": "unmoor.snapshot.loader:assemble",
+    "unmoor.app.survey:from_files": "unmoor.snapshot.loader:from_files",
+    "unmoor.app.survey:Options": "unmoor.snapshot.loader:SnapshotOptions",
+    "unmoor.app.survey:Survey": "unmoor.snapshot.types:ClusterSnapshot",
+    "unmoor.app.survey:Controller": "unmoor.snapshot.types:NodeAutoscaler",
+    "unmoor.app.survey:LeftOut": "unmoor.snapshot.types:SkippedInput",
+    "unmoor.app.survey:Unread": "unmoor.snapshot.types:MissingKind",
+    "unmoor.model.pod:": "unmoor.model.core.pod:",
+    "unmoor.runtime.shutdown_driver:": "unmoor.runtime.shutdown.driver:",
+    "unmoor.runtime.shutdown_ports:": "unmoor.runtime.shutdown.ports:",
+}
+"""The start of each released name that has changed, with its new start, or None if it is gone.
+
+The changelog has an upgrade step for each. Empty this when you pin a release.
+"""
 
 
 def read_record(name):
     released = record.read(record.LATEST / f"{name}.txt")
     assert released
-    return released
+    return {new: names for owner, names in released.items() if (new := get_current_name(owner))}
+
+
+def get_current_name(owner):
+    for old, new in INTENDED_BREAKS.items():
+        if owner.startswith(old):
+            return new and owner.replace(old, new, 1)
+    return owner
 
 
 def read_section(title):
@@ -68,7 +92,7 @@ def test_the_python_api_accepts_the_same_calls():
     released = read_record("python")
     names = [owner for owner in released if owner.partition(":")[2].isidentifier()]
 
-    assert record.find_breaks(released, interfaces.python_api(names)) == INTENDED_BREAKS
+    assert record.find_breaks(released, interfaces.python_api(names)) == []
 
 
 def test_the_public_modules_are_documented():

@@ -34,11 +34,11 @@ from unmoor.analysis.plan.schema import with_digest
 from unmoor.app.apply import plan_file
 from unmoor.app.apply.cluster import TargetCluster
 from unmoor.app.apply.runner import PlanRunner
-from unmoor.app.replay.world import Restored
 from unmoor.host.state_file import StateFile
 from unmoor.model import handover, names, usage_record
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import KINDS
+from unmoor.sim.replay.world import Restored
 from unmoor.sim.virtual_time import run
 from unmoor.snapshot.loader import SnapshotOptions, from_files
 

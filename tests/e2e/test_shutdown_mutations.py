@@ -1,4 +1,4 @@
-"""``unmoor swarm --shutdowns`` detects mutations of the shutdown logic.
+"""``make swarm-shutdowns`` detects mutations of the shutdown logic.
 
 Each mutation is one edit to a copy of the package. The search starts at a seed known to detect it,
 and the detecting seed must pass without the edit.
@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -15,7 +16,6 @@ from typing import NamedTuple
 import pytest
 
 import unmoor
-from tests.support.app.loopback_cluster import UNMOOR
 
 MAX_SEEDS = 60
 
@@ -113,7 +113,18 @@ MUTATIONS = {
 def run_seed(seed: int, path: Path | None = None) -> str:
     """Return one seed's summary, using the package in ``path`` if given."""
     result = subprocess.run(
-        [UNMOOR, "swarm", "--shutdowns", "--seeds", str(seed), "--hours", "0.5", "-o", "json"],
+        [
+            sys.executable,
+            "-m",
+            "tests.swarm",
+            "--shutdowns",
+            "--seeds",
+            str(seed),
+            "--hours",
+            "0.5",
+            "-o",
+            "json",
+        ],
         env={**os.environ, **({"PYTHONPATH": str(path)} if path else {})},
         capture_output=True,
         text=True,

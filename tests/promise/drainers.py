@@ -13,11 +13,11 @@ from random import Random
 from tests.promise.cases import DIMENSIONS, Case, draw, draw_slow
 from tests.promise.judge import judge
 from tests.promise.runs import Run, in_background
+from tests.support.sim.drain_clients import HABITS, REPEATS, RETURNS, WAITS, DrainClient
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SPOT_WARNING
 from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim import kubectl_drain
-from unmoor.sim.drain_clients import HABITS, REPEATS, RETURNS, WAITS, DrainClient
 
 ACTORS = ("restart", "alone", "webhook")
 KUBECTL_DRAIN, DELETE_NODE, DRIFT, SPOT = DRAINERS = (

@@ -33,12 +33,12 @@ from tests.promise.webhook import DRAWN, get_kubectl, run_webhook
 from tests.support.e2e.deployment import UNMOOR
 from tests.support.e2e.karpenter import NAMESPACE, NO_LEADER_ELECTION, karpenter_cluster
 from tests.support.scenarios import objects
+from tests.support.sim.drain_clients import WAITS
 from unmoor.analysis.impact.predict import predict
 from unmoor.analysis.impact.schema import Scope
 from unmoor.app.observability.logging import configure_logging
 from unmoor.model import kinds, names
 from unmoor.sim import virtual_time
-from unmoor.sim.drain_clients import WAITS
 from unmoor.snapshot import loader
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import Inventory

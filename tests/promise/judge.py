@@ -1,6 +1,6 @@
 """Compares unmoor's run with the workload's own rolling update, and with Karpenter's run.
 
-``unmoor.sim.invariants.judge`` rules on each eviction, and only the row that it names excuses fewer
+``tests.invariants.judge`` rules on each eviction, and only the row that it names excuses fewer
 available pods than the rolling update kept. This module adds what only a whole run shows.
 
 A node may stay only if the Eviction API would refuse the move, if the move would cost a majority or
@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from typing import NamedTuple
 
+from tests.invariants.judge.table import HARD_END
 from tests.promise.observer import Measurement
-from unmoor.sim.invariants.judge.table import HARD_END
 
 MAX_EVICTIONS = 4
 WAITING_METHODS = {"drift", "expiration", "replace"}

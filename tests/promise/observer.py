@@ -7,10 +7,10 @@ from datetime import datetime
 from http import HTTPStatus
 from math import inf
 
+from tests.invariants.judge.objects import KINDS
 from tests.promise.rulings import Change, Finding
 from unmoor.model import kinds, names
 from unmoor.runtime.ports import ApiError, ObjectChange, Query
-from unmoor.sim.invariants.judge.objects import KINDS
 
 
 @dataclass(frozen=True)

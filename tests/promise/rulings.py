@@ -1,18 +1,13 @@
-"""Feeds the judge of ``unmoor.sim.invariants`` with the changes of one run."""
+"""Feeds the judge of ``tests.invariants`` with the changes of one run."""
 
 from collections import defaultdict
 from typing import NamedTuple
 
+from tests.invariants.ground_truth import InvariantTolerances, has_condition, is_deleting, uid_of
+from tests.invariants.judge.objects import KINDS
+from tests.invariants.judge.table import Judge
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
-from unmoor.sim.invariants.ground_truth import (
-    InvariantTolerances,
-    has_condition,
-    is_deleting,
-    uid_of,
-)
-from unmoor.sim.invariants.judge.objects import KINDS
-from unmoor.sim.invariants.judge.table import Judge
 
 SIMULATED_LATENCY_S = 0.6
 """No simulated watch is delayed, but a pass over the cluster takes up to half a second."""

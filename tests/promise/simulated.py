@@ -7,6 +7,7 @@ import asyncio
 from contextlib import AsyncExitStack
 from functools import partial
 
+from tests.invariants.judge.blocked import BlockedDrainChecker
 from tests.promise import manifests
 from tests.promise.bad_days import create_run
 from tests.promise.judge import Runs
@@ -17,6 +18,7 @@ from tests.support.e2e.karpenter import FAST_KWOK_DELAYS
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import NAMESPACE
 from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.swarm import status
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
 from unmoor.cloud.simulated.interruptions import SimulatedInterruptions
 from unmoor.cloud.simulated.provider import SimulatedCloud
@@ -27,9 +29,7 @@ from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.controllers.deployment import ReplicaSetController
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.judge.blocked import BlockedDrainChecker
 from unmoor.sim.karpenter.process import SimKarpenter
-from unmoor.sim.swarm import status
 from unmoor.sim.webhook_process import WebhookProcess
 from unmoor.snapshot.instance_types import PriceSource
 

@@ -19,8 +19,8 @@ from tests.promise.judge import Runs
 from tests.promise.observer import Measurement
 from tests.promise.rulings import RecordedRulings
 from tests.promise.runs import in_background
+from tests.support.sim.drain_clients import HABITS
 from unmoor.sim import virtual_time
-from unmoor.sim.drain_clients import HABITS
 
 
 def test_the_hard_cases_have_every_habit_and_every_kind_of_room():

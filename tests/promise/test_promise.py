@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.invariants.judge.table import HARD_END
 from tests.promise import manifests, real, simulated
 from tests.promise.cases import (
     BAD_DAY_DIMENSIONS,
@@ -27,7 +28,6 @@ from tests.support.e2e.karpenter import deployment, karpenter_cluster, node_pool
 from unmoor.model import names
 from unmoor.model.moment import HOUR
 from unmoor.sim import virtual_time
-from unmoor.sim.invariants.judge.table import HARD_END
 
 STATEFUL = {"kind": "StatefulSet/Parallel", "replicas": 5}
 

@@ -8,6 +8,7 @@ from tests.support.scenarios.settings import SETTINGS
 from tests.support.sim.machines import create_nodes, machine
 from tests.support.sim.planted_bugs import CloudWrapper
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, V1ALPHA5, with_cluster
+from tests.swarm.chaos import Interceptor
 from unmoor.model import kinds
 from unmoor.model.cluster import Lease, LeaseSpec
 from unmoor.model.core.meta import ObjectMeta
@@ -15,7 +16,6 @@ from unmoor.policy.modes.karpenter_lease import LEASE_NAME, RESTART_GRACE_S
 from unmoor.policy.modes.permission import get_karpenter_status
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import CloudError
-from unmoor.sim.swarm.chaos import Interceptor
 
 START = datetime(2026, 1, 5, tzinfo=UTC)
 AHEAD_S = 600.0

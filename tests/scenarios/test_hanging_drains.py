@@ -2,8 +2,10 @@
 
 import pytest
 
+from tests.invariants.ground_truth import name_of
 from tests.support.builders import pod_manifest
 from tests.support.sim.webhook_cluster import with_webhook_cluster
+from tests.swarm.status import read_snapshot
 from unmoor.analysis.explain import workload
 from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
@@ -15,9 +17,7 @@ from unmoor.reports.render.reports import format_explanation
 from unmoor.reports.render.status_text import format_status
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.node import pod_start
-from unmoor.sim.swarm.status import read_snapshot
 from unmoor.snapshot.setup import get_setup
 
 pytestmark = pytest.mark.slow

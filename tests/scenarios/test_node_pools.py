@@ -2,13 +2,13 @@
 
 import pytest
 
+from tests.invariants.ground_truth import is_deleting
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.sim.simulated_cluster import LONG_DRAINS, STANDALONE, with_cluster
 from unmoor.model import kinds, names
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import is_deleting
 
 POOL, CLASS = kinds.NODE_POOLS.ref("default"), kinds.NODE_CLASSES.ref("default")
 WEB = kinds.DEPLOYMENTS.ref("web", "default")

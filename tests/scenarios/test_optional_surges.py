@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from tests.invariants.ground_truth import is_deleting, is_serving, uid_of
 from tests.support.scenarios.floor import (
     WEB,
     add_workload,
@@ -23,7 +24,6 @@ from unmoor.model import kinds, names
 from unmoor.model.moment import MINUTE
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
-from unmoor.sim.invariants.ground_truth import is_deleting, is_serving, uid_of
 
 pytestmark = pytest.mark.slow
 

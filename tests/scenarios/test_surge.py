@@ -24,6 +24,7 @@ from tests.support.scenarios.surge import (
 )
 from tests.support.sim.disruption_bugs import ReleasedPodAlwaysRestored, ReplacementAssumedReady
 from tests.support.sim.simulated_cluster import BESIDE, V1ALPHA5, SimulatedCluster, with_cluster
+from tests.swarm.chaos import Interceptor
 from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
@@ -33,7 +34,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim.node.kubelet import READY
-from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import run
 
 COST = names.POD_DELETION_COST

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from tests.invariants.ground_truth import name_of
 from tests.support.sim.webhook_cluster import (
     START_S,
     build_review,
@@ -17,7 +18,6 @@ from unmoor.model.config import settings as config
 from unmoor.policy.drain import waits
 from unmoor.runtime.operator import RESCUE_MODE_KINDS
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.kubectl_drain import RETRY_S
 from unmoor.sim.node import pod_start
 

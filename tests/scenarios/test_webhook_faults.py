@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
+from tests.invariants.ground_truth import name_of
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
 from unmoor.model import kinds, names
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.kubectl_drain import RETRY_S
 
 pytestmark = pytest.mark.slow

@@ -2,16 +2,16 @@
 
 import pytest
 
+from tests.invariants.ground_truth import name_of
 from tests.support.app.metrics import parse_metrics
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
+from tests.swarm.status import read_snapshot
 from unmoor.analysis.status.report import build_status
 from unmoor.app.observability.metrics import Metrics
 from unmoor.model import kinds, names
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.node import pod_start
-from unmoor.sim.swarm.status import read_snapshot
 from unmoor.snapshot.setup import get_setup
 
 pytestmark = pytest.mark.slow

@@ -2,13 +2,13 @@
 
 import pytest
 
+from tests.invariants.ground_truth import name_of
 from tests.support.scenarios.surge import stop_replica_set_controller
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
 from unmoor.app.drain.runner import DrainPorts, NodeDrainer
 from unmoor.model import kinds, names
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures
-from unmoor.sim.invariants.ground_truth import name_of
 from unmoor.sim.kubectl_drain import RETRY_S
 from unmoor.sim.node import pod_start
 from unmoor.sim.node.kubelet import READY

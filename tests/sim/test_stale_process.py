@@ -6,11 +6,16 @@ without a lease, and one's launch attempt write is delayed.
 
 from typing import Any
 
+from tests.invariants.audit import AuditLog
+from tests.invariants.ground_truth import GroundTruth, InvariantTolerances
+from tests.invariants.liveness import check_liveness
+from tests.invariants.safety import InvariantChecker
 from tests.support.scenarios import objects
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from tests.support.sim import planted_bugs
 from tests.support.sim.planted_bugs import CloudWrapper
+from tests.swarm.chaos import Interceptor
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest
 from unmoor.model.core.meta import JSON, Ref
@@ -18,11 +23,6 @@ from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, Cloud, CloudError, DeleteOptions, PatchType
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.audit import AuditLog
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
-from unmoor.sim.invariants.liveness import check_liveness
-from unmoor.sim.invariants.safety import InvariantChecker
-from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import VirtualClock, run
 
 WRITE_DELAY_S = 5.0

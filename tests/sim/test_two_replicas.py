@@ -2,6 +2,10 @@
 
 import pytest
 
+from tests.invariants.audit import AuditedWrite, AuditLog
+from tests.invariants.ground_truth import GroundTruth, InvariantTolerances
+from tests.invariants.liveness import check_liveness
+from tests.invariants.safety import InvariantChecker
 from tests.support.scenarios import objects
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
@@ -13,10 +17,6 @@ from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
-from unmoor.sim.invariants.liveness import check_liveness
-from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.virtual_time import run
 
 POOL = "apps"

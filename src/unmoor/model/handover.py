@@ -9,15 +9,15 @@ so that none is mistaken for unmoor's after a user has reverted the list of budg
 
 A new handover can also mark the pool so that its Deployments surge by default. The mark is an
 annotation of its own, so users can change it. Two narrower marks, which releases 0.6.0 and 0.7.0
-set instead, control single replicas and PDBs. Decisions see only ``read_surge_scopes``.
+set instead, control single replicas and PDBs. Decisions see only ``DefaultSurges``.
 
 ``adopt``, ``release`` and ``uninstall`` take a budget of zero for the user's own if it is the
 pool's first, or if the user wrote it without ``reasons``.
 """
 
 from collections.abc import Mapping, Sequence
-from enum import Enum, auto
-from typing import Annotated, Literal
+from math import inf
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
@@ -39,20 +39,25 @@ MAX_BUDGETS = 50
 AUTO_MODE_POOLS = ("system", "general-purpose")
 
 
-class SurgeScope(Enum):
-    """What a pool's marks allow the Deployments that have not asked for a surge."""
-
-    SEVERAL_REPLICAS = auto()
-    SINGLE_REPLICAS = auto()
-    PAST_PDBS = auto()
+SURGE_MARKS = (names.SURGE_BY_DEFAULT, names.SURGE_SINGLE_REPLICAS, names.SURGE_PASSES_PDBS)
 
 
-_MARK_BY_SCOPE = {
-    SurgeScope.SEVERAL_REPLICAS: names.SURGE_BY_DEFAULT,
-    SurgeScope.SINGLE_REPLICAS: names.SURGE_SINGLE_REPLICAS,
-    SurgeScope.PAST_PDBS: names.SURGE_PASSES_PDBS,
-}
-SURGE_MARKS = tuple(_MARK_BY_SCOPE.values())
+class DefaultSurges(NamedTuple):
+    """The surges of Deployments that have not asked for one.
+
+    They apply to Deployments of up to ``max_replicas``, and may get a pod past its PDB.
+    """
+
+    max_replicas: float = inf
+    passes_pdbs: bool = True
+
+    @property
+    def is_on(self) -> bool:
+        return self.max_replicas > 0
+
+
+ALL_SURGES = DefaultSurges()
+NO_SURGES = DefaultSurges(max_replicas=0, passes_pdbs=False)
 
 
 class _Record(
@@ -145,26 +150,25 @@ def list_marks(annotations: Mapping[str, str]) -> list[str]:
     return [mark for mark in SURGE_MARKS if spelling.get_word(annotations, mark) == names.TRUE]
 
 
-def read_surge_scopes(annotations: Mapping[str, str]) -> frozenset[SurgeScope]:
-    """Return what the pool's marks allow.
+def read_default_surges(annotations: Mapping[str, str]) -> DefaultSurges:
+    """Convert the pool's marks. Each narrower one that is missing has the general mark's value.
 
-    The general mark implies each narrower one that the pool does not set itself. No other scope
-    applies without single replicas, and none at all if the general mark is "false".
+    Releases 0.6.0 and 0.7.0 set only the narrower marks, and surged only single replicas.
     """
     general = spelling.get_word(annotations, names.SURGE_BY_DEFAULT)
-    scopes = frozenset(
-        scope
-        for scope, mark in _MARK_BY_SCOPE.items()
-        if (spelling.get_word(annotations, mark) if mark in annotations else general) == names.TRUE
-    )
-    return (
-        scopes if general != names.FALSE and SurgeScope.SINGLE_REPLICAS in scopes else frozenset()
-    )
+
+    def is_true(mark: str) -> bool:
+        value = spelling.get_word(annotations, mark) if mark in annotations else general
+        return value == names.TRUE
+
+    if general == names.FALSE or not is_true(names.SURGE_SINGLE_REPLICAS):
+        return NO_SURGES
+    return DefaultSurges(inf if general == names.TRUE else 1, is_true(names.SURGE_PASSES_PDBS))
 
 
 def is_marked(annotations: Mapping[str, str]) -> bool:
     """Return whether any Deployment surges by default in the pool."""
-    return bool(read_surge_scopes(annotations))
+    return read_default_surges(annotations).is_on
 
 
 def get_new_marks(annotations: Mapping[str, str]) -> dict[str, str]:

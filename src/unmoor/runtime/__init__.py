@@ -5,6 +5,5 @@ the view current, and ``reconcile`` runs the steps and their effects while ``lea
 allows it. ``recorder`` sends the events, ``trace`` remembers recent steps, and
 ``karpenter_options`` follows Karpenter's Deployment. ``tasks`` runs calls concurrently.
 
-``shutdown`` is the separate driver of the node agent. ``shutdown_driver`` and ``shutdown_ports``
-are its public import paths.
+``shutdown`` is the separate driver of the node agent.
 """

@@ -1,7 +1,7 @@
 """The cluster simulator.
 
 It has an embedded API server with an HTTP front end, simulated controllers, kubelets and cloud
-instances, fault injection and invariant checks. The production control loop runs against it, either
+instances, and fault injection. The production control loop runs against it, either
 in virtual time, which skips every wait, or at a multiple of real time. Only servers are simulated,
 never unmoor's own clients, so production code behaves as it does in a real cluster.
 
@@ -9,5 +9,5 @@ The demo, replays, the sandbox and their commands are here too. No product code 
 
 ``environment`` assembles a cluster from the ``components``: ``apiserver``, ``controllers``,
 ``node`` and optionally ``karpenter``. Its objects come from ``manifests``, ``clusters`` or
-``traces``. ``demo``, ``replay``, ``sandbox`` and ``swarm`` each run such a cluster.
+``traces``. ``demo``, ``replay`` and ``sandbox`` each run such a cluster.
 """

@@ -3,11 +3,11 @@
 import pytest
 
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, with_cluster
+from tests.swarm.status import read_snapshot
 from unmoor.analysis.plan.build import draft_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.rollout.status import get_status
 from unmoor.model import names
-from unmoor.sim.swarm.status import read_snapshot
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from tests.support.sim.simulated_cluster import (
     STANDALONE,
     with_cluster,
 )
+from tests.swarm.status import StatusReader, read_snapshot
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.analysis.explain.setup import add_problems
 from unmoor.analysis.rollout.status import get_status
@@ -23,7 +24,6 @@ from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
-from unmoor.sim.swarm.status import StatusReader, read_snapshot
 from unmoor.snapshot.setup import get_setup
 
 pytestmark = pytest.mark.slow

@@ -18,6 +18,7 @@ from tests.support.sim.partial_drains import (
     start_command,
 )
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
+from tests.swarm.chaos import Interceptor
 from unmoor.app.uninstall.findings import Leftovers
 from unmoor.model import handover, kinds, names
 from unmoor.policy.consolidation.partial_drains import list_movable
@@ -34,7 +35,6 @@ from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
-from unmoor.sim.swarm.chaos import Interceptor
 
 
 @pytest.mark.parametrize("launches", [False, True])

@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from tests.invariants.ground_truth import has_condition
 from tests.support.e2e.karpenter import deployment, node_pool
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
 from tests.support.virtual_time import until
@@ -15,7 +16,6 @@ from unmoor.model import handover, kinds, names
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.ground_truth import has_condition
 from unmoor.sim.karpenter.process import SimKarpenter
 from unmoor.sim.virtual_time import run
 

@@ -2,11 +2,11 @@
 
 import asyncio
 
+from tests.invariants.ground_truth import is_deleting, name_of
 from tests.support.sim.machines import create_node_with_pod
 from unmoor.model import kinds, names
 from unmoor.sim import fixtures
 from unmoor.sim.controllers.deployment import ReplicaSetController
-from unmoor.sim.invariants.ground_truth import is_deleting, name_of
 from unmoor.sim.node.kubelet import READY
 
 SURGE = {names.SURGE: "true"}

@@ -14,14 +14,14 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
+from tests.invariants.liveness import check_liveness
 from tests.support.scenarios.settings import SETTINGS
 from tests.support.sim.simulated_cluster import V1ALPHA5, SimulatedCluster
+from tests.swarm.chaos import Interceptor
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.faults.crash_points import ApiGate, CrashPoint, CrashTiming
-from unmoor.sim.invariants.liveness import check_liveness
-from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.virtual_time import run
 
 RESTART_AFTER_S = 2.0

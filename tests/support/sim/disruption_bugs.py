@@ -12,6 +12,8 @@ from tests.support.sim.planted_bugs import (
     StepFunction,
 )
 from tests.support.sim.replacement_bugs import EffectsBug
+from tests.swarm import claims
+from tests.swarm.chaos import Interceptor
 from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
@@ -24,8 +26,6 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Cloud
-from unmoor.sim.swarm import claims
-from unmoor.sim.swarm.chaos import Interceptor
 
 
 class _ViewBug(ReconcilerBug):

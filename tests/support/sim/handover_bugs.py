@@ -3,13 +3,13 @@
 from msgspec.structs import replace
 
 from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS, TYPES, PatchedView, ReconcilerBug
+from tests.swarm.beside.runner import run_beside_seed
+from tests.swarm.chaos import Interceptor
+from tests.swarm.scenario import SWARM_INSTANCE_TYPES
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ALL, ObjectChange
-from unmoor.sim.swarm.beside.runner import run_beside_seed
-from unmoor.sim.swarm.chaos import Interceptor
-from unmoor.sim.swarm.scenario import SWARM_INSTANCE_TYPES
 
 
 def run_seed(seed, hours, bug=None):

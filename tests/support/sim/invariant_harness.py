@@ -3,14 +3,14 @@
 from collections.abc import Callable
 from typing import Any
 
+from tests.invariants.audit import AuditedWrite, AuditLog
+from tests.invariants.ground_truth import InvariantTolerances
+from tests.invariants.safety import InvariantChecker
 from tests.support.sim.nomination_harness import STALENESS_S, NominationHarness, node_claim_body
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import MACHINES, PODS, PROVISIONERS, Resource
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
-from unmoor.sim.invariants.ground_truth import InvariantTolerances
-from unmoor.sim.invariants.safety import InvariantChecker
 
 
 class InvariantHarness(NominationHarness):

@@ -3,12 +3,12 @@
 from datetime import UTC, datetime
 from itertools import count
 
+from tests.invariants.ground_truth import InvariantTolerances
+from tests.invariants.judge.table import Judge
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.sim.apiserver.json_patch import merge
-from unmoor.sim.invariants.ground_truth import InvariantTolerances
-from unmoor.sim.invariants.judge.table import Judge
 
 LATENCY_S = 1.0
 START_S = 20

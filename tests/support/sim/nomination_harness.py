@@ -3,6 +3,8 @@
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from tests.invariants.ground_truth import GroundTruth
+from tests.invariants.nominations import NominationBatch, NominationChecker
 from tests.support.builders import node_manifest, pod_manifest
 from tests.support.engine.states import TYPES, required, spread, term
 from unmoor.model import names
@@ -10,8 +12,6 @@ from unmoor.model.core.meta import JSON, Key
 from unmoor.model.kinds import DAEMON_SETS, MACHINES, NODES, PODS, Resource
 from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants.ground_truth import GroundTruth
-from unmoor.sim.invariants.nominations import NominationBatch, NominationChecker
 
 CLUSTER = "harbour"
 STALENESS_S = 15.0

@@ -5,6 +5,7 @@ of "web" and one of "api" have left that for ``other``, or for a replacement. Th
 by hand, so that the tests do not depend on the search.
 """
 
+from tests.invariants.ground_truth import has_condition, list_marks
 from tests.support.sim.simulated_cluster import POOL
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.lifecycle.disruption.record import build_create_effect
@@ -13,7 +14,6 @@ from unmoor.model.disruption import DisruptedNode, PartialDrain
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.policy.types import Command
 from unmoor.policy.verdict import Method
-from unmoor.sim.invariants.ground_truth import has_condition, list_marks
 from unmoor.sim.node.pod_start import START_SECONDS
 
 LARGE, SMALL = "m5.xlarge", "m5.large"

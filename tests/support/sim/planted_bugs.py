@@ -8,6 +8,8 @@ from typing import Any
 
 import msgspec
 
+from tests.swarm.chaos import Interceptor
+from tests.swarm.runner import SeedResult, run_seed
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.disruption import search
@@ -33,8 +35,6 @@ from unmoor.runtime.ports import (
     Unreachable,
 )
 from unmoor.runtime.reconcile.reconciler import Reconciler
-from unmoor.sim.swarm.chaos import Interceptor
-from unmoor.sim.swarm.runner import SeedResult, run_seed
 
 TYPES = tuple(
     instance_type

@@ -12,12 +12,27 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from tests.invariants.audit import CLOUD_SUFFIX, AuditLog
+from tests.invariants.command_history import command_phase
+from tests.invariants.ground_truth import (
+    GroundTruth,
+    InvariantTolerances,
+    get_status,
+    has_condition,
+    is_deleting,
+    name_of,
+    uid_of,
+)
+from tests.invariants.handover import OBSERVER, BesideInvariantChecker
+from tests.invariants.nominations import NominationChecker, extract_nominations
+from tests.invariants.safety import InvariantChecker
 from tests.support import virtual_time
 from tests.support.e2e.karpenter import node_pool, requirement
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from tests.support.sim import stand_in
 from tests.support.sim.cluster import TYPES_BY_NAME
+from tests.swarm.chaos import Interceptor
 from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import handover, kinds, names
@@ -29,22 +44,7 @@ from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.audit import CLOUD_SUFFIX, AuditLog
-from unmoor.sim.invariants.command_history import command_phase
-from unmoor.sim.invariants.ground_truth import (
-    GroundTruth,
-    InvariantTolerances,
-    get_status,
-    has_condition,
-    is_deleting,
-    name_of,
-    uid_of,
-)
-from unmoor.sim.invariants.handover import OBSERVER, BesideInvariantChecker
-from unmoor.sim.invariants.nominations import NominationChecker, extract_nominations
-from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.karpenter.process import SimKarpenter
-from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.snapshot.instance_types import PriceSource
 
 BESIDE = "beside"

@@ -10,10 +10,10 @@ import json
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.invariants.ground_truth import GroundTruth
 from unmoor.model import kinds, names, resources
 from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 from unmoor.runtime.ports import DeleteOptions
-from unmoor.sim.invariants.ground_truth import GroundTruth
 from unmoor.snapshot.instance_types import read_type_file
 
 ZONE = "zone-a"

@@ -10,6 +10,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from tests.invariants.ground_truth import has_condition, is_deleting, name_of, uid_of
 from tests.support import virtual_time
 from tests.support.scenarios import objects
 from unmoor.app.webhook.registration import build_webhook
@@ -22,7 +23,6 @@ from unmoor.runtime.ports import ApiError, Unreachable, build_eviction_body
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
-from unmoor.sim.invariants.ground_truth import has_condition, is_deleting, name_of, uid_of
 from unmoor.sim.kubectl_drain import drain
 
 START_S = 30

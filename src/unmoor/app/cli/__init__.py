@@ -48,7 +48,6 @@ COMMANDS = {
     "agent": "Run the graceful node shutdown agent on a node.",
     "sim": "Compare unmoor with Karpenter in a replay, or simulate a cluster.",
     "demo": "Watch unmoor disrupt nodes in a simulated cluster.",
-    "swarm": "Test unmoor in simulated clusters with random faults.",
     "crds": "Print the CustomResourceDefinitions that unmoor needs.",
     "infra": "Print the cloud resources that the controller needs.",
     "uninstall": "Clean up after the controller, leaving every node running.",
@@ -64,10 +63,10 @@ _EVERYDAY_COMMANDS = {
 _OTHER_COMMANDS = {
     "Installation": ("crds", "infra", "uninstall"),
     "Node shutdowns": ("agent", "rescue", "power"),
-    "Tools": ("apply", "completion", "demo", "swarm", "version"),
+    "Tools": ("apply", "completion", "demo", "version"),
 }
 """The overview lists these without their summaries, so that it fits a terminal of 80 by 40."""
-_SIMULATOR_COMMANDS = frozenset({"demo", "sim", "swarm"})
+_SIMULATOR_COMMANDS = frozenset({"demo", "sim"})
 """These are in ``unmoor.sim.cli`` instead, so that no other command imports the simulator."""
 
 

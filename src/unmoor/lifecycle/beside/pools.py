@@ -63,6 +63,10 @@ def _find_problem(view: View, pool: NodePool) -> _Problem | None:
     if permission.is_handed_over(pool) and (problem := permission.check_launch(view, pool)):
         return _Problem("ReplacementsBlocked", f"unmoor launches no replacements here: {problem}")
     is_acted_on = permission.is_handed_over(pool) and not view.identity.is_observing
-    if is_acted_on and view.identity.is_surge_forbidden and surge_default.is_wanted(view, pool):
+    if (
+        is_acted_on
+        and view.identity.is_surge_forbidden
+        and surge_default.get_for_pool(view, pool).is_on
+    ):
         return None if view.settings.surge == ALL else _Problem("SurgeNotPermitted", NOT_PERMITTED)
     return None

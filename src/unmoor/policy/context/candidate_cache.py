@@ -67,7 +67,7 @@ def _list_stale_namespaces(view: View, earlier: View) -> frozenset[str] | None:
     may_surge = surge_eligibility.is_possible(view) or surge_eligibility.is_possible(earlier)
     changes = [view.changed_since(earlier, PDBS)]
     if may_surge:
-        if surge_default.list_marked_pools(view) != surge_default.list_marked_pools(earlier):
+        if surge_default.list_pools(view) != surge_default.list_pools(earlier):
             return None
         resources = (*SURGE_RESOURCES, NAMESPACES, REPLICA_SETS, DAEMON_SETS)
         changes += [view.changed_since(earlier, resource) for resource in resources]

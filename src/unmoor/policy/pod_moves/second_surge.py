@@ -91,7 +91,7 @@ def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
     if annotation := surge_eligibility.get_annotation(view, pod):
         is_turned_off = annotation.value == names.FALSE
     else:
-        is_turned_off = surge_default.is_turned_off(view, node.name)
+        is_turned_off = not surge_default.get_unless_turned_off(view, node.name).is_on
     rejection = surge_rejections.find_rejection(view, pod, moment)
     return not (
         is_turned_off

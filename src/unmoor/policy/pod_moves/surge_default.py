@@ -8,7 +8,7 @@ A mark counts unless ``unmoor.surge`` is ``annotated``, or unmoor lacks the perm
 
 from unmoor.model import handover, names
 from unmoor.model.config.settings import ANNOTATED
-from unmoor.model.handover import SurgeScope
+from unmoor.model.handover import ALL_SURGES, NO_SURGES, DefaultSurges
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
@@ -16,52 +16,47 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drain import drainers
 
 
-def is_wanted(view: View, pool: NodePool, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> bool:
-    """Return whether the pool's marks allow that, or those of the adoption that is assumed."""
+def get_for_pool(view: View, pool: NodePool) -> DefaultSurges:
+    """Return what the pool's marks allow, or those of the adoption that is assumed."""
     if view.settings.surge == ANNOTATED:
-        return False
+        return NO_SURGES
     annotations = pool.metadata.annotations
     if view.identity.assumes_adoption and pool.origin is Origin.NODE_POOL:
         annotations = annotations | handover.get_new_marks(annotations)
-    return scope in handover.read_surge_scopes(annotations)
+    return handover.read_default_surges(annotations)
 
 
-def list_pools(view: View, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> list[str]:
-    return [pool.name for pool in view.sorted(NODE_POOLS) if is_wanted(view, pool, scope)]
+def list_pools(view: View) -> dict[str, DefaultSurges]:
+    """Return the default surges of each pool that has any, by its name."""
+    found = ((pool.name, get_for_pool(view, pool)) for pool in view.sorted(NODE_POOLS))
+    return {name: surges for name, surges in found if surges.is_on}
 
 
-def applies_to(view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS) -> bool:
+def get_for_node(view: View, node_name: str) -> DefaultSurges:
     node = view.node(node_name)
     if node is not None and drainers.is_guarded(view, node):
-        return not is_turned_off(view, node_name, scope)
-    return applies_to_commands(view, node_name, scope)
+        return get_unless_turned_off(view, node_name)
+    return get_for_commands(view, node_name)
 
 
-def applies_to_commands(view: View, node_name: str, scope: SurgeScope) -> bool:
+def get_for_commands(view: View, node_name: str) -> DefaultSurges:
     """A command follows the pool's marks, even on a node that another client has cordoned."""
     if view.settings.surges_on_every_node:
-        return True
+        return ALL_SURGES
     node = view.node(node_name)
     pool = view.node_pool(node.node_pool_name) if node else None
     return (
-        pool is not None and not view.identity.is_surge_forbidden and is_wanted(view, pool, scope)
+        NO_SURGES if pool is None or view.identity.is_surge_forbidden else get_for_pool(view, pool)
     )
 
 
-def is_turned_off(
-    view: View, node_name: str, scope: SurgeScope = SurgeScope.SINGLE_REPLICAS
-) -> bool:
-    """Return whether the settings, the permissions or the node's pool rule these surges out."""
+def get_unless_turned_off(view: View, node_name: str) -> DefaultSurges:
+    """Return the surges that neither the settings, the permissions nor the pool rule out."""
     if view.settings.surges_on_every_node:
-        return False
+        return ALL_SURGES
     if view.settings.surge == ANNOTATED or view.identity.is_surge_forbidden:
-        return True
+        return NO_SURGES
     node = view.node(node_name)
     pool = view.node_pool(node.node_pool_name) if node else None
     marks = {names.SURGE_BY_DEFAULT: names.TRUE} | (pool.metadata.annotations if pool else {})
-    return scope not in handover.read_surge_scopes(marks)
-
-
-def list_marked_pools(view: View) -> list[list[str]]:
-    """Return the pools of each scope, so that a cache can notice a change."""
-    return [list_pools(view, scope) for scope in SurgeScope]
+    return handover.read_default_surges(marks)

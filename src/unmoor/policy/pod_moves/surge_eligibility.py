@@ -21,7 +21,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts, scale_int_or_percent
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment, ReplicaSet
-from unmoor.model.handover import SurgeScope
+from unmoor.model.handover import DefaultSurges
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.requirement import RequirementError
@@ -144,7 +144,7 @@ def _decide_on_request(view: View, pod: Pod, annotation: SurgeAnnotation | None)
 
 
 def _decide_by_default(view: View, pod: Pod) -> SurgeDecision | None:
-    if not surge_default.applies_to(view, pod.node_name, _get_scope(view, pod)):
+    if not _is_covered(view, pod, surge_default.get_for_node(view, pod.node_name)):
         return None
     if not suits_default(view, pod) or surge_refusals.find_refusal(view, pod):
         return None
@@ -176,7 +176,7 @@ def may_surge_optionally(view: View, pod: Pod) -> bool:
         return False
     return (
         get_annotation(view, pod) is None
-        and surge_default.applies_to(view, pod.node_name, SurgeScope.SEVERAL_REPLICAS)
+        and surge_default.get_for_node(view, pod.node_name).max_replicas >= deployment.spec.desired
         and get_floor_if_limiting(view, pod) is not None
         and not (list_other_revisions(view, pod) or _is_unsuited(view, pod))
         and not any(s.is_hard for s in surge_spread.list_spreads_counting_released(pod))
@@ -242,10 +242,8 @@ def _needs_all_pods(view: View, pod: Pod, deployment: Deployment, pdb: PodDisrup
     return status.disruptions_allowed > 0 and status.desired_healthy >= status.expected_pods - extra
 
 
-def _get_scope(view: View, pod: Pod) -> SurgeScope:
-    return (
-        SurgeScope.SINGLE_REPLICAS if _is_single_replica(view, pod) else SurgeScope.SEVERAL_REPLICAS
-    )
+def _is_covered(view: View, pod: Pod, surges: DefaultSurges) -> bool:
+    return surges.max_replicas > 1 or (surges.is_on and _is_single_replica(view, pod))
 
 
 def has_fallback(view: View, pod: Pod) -> bool:
@@ -337,7 +335,7 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
     pool = view.node_pool(pool_name)
     if pool is None or view.identity.is_surge_forbidden:
         return
-    if not surge_default.is_wanted(view, pool):
+    if not (surges := surge_default.get_for_pool(view, pool)).is_on:
         return
     deployments = (
         deployment
@@ -346,7 +344,7 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
     )
     for replica_set in (rs for d in deployments for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
-            if not surge_default.is_wanted(view, pool, _get_scope(view, pod)):
+            if not _is_covered(view, pod, surges):
                 continue
             if _may_run_in(view, pod, pool) and _surges_by_default_once_ready(view, pod):
                 yield pod
@@ -430,7 +428,7 @@ def passes_pdb_in_command(view: View, pod: Pod, pdb: PodDisruptionBudget) -> boo
     return passes_pdb(view, pod, pdb) and (
         get_annotation(view, pod) is not None
         or rollout_deadline.overrides_pdb(view, pod, pdb)
-        or surge_default.applies_to_commands(view, pod.node_name, SurgeScope.PAST_PDBS)
+        or surge_default.get_for_commands(view, pod.node_name).passes_pdbs
     )
 
 
@@ -454,7 +452,7 @@ def surges_at_deadline(view: View, pod: Pod) -> bool:
         return pod.is_released or will_surge(view, pod)
     if not (is_possible(view) and find_strict_pdb(view, pod)) or get_annotation(view, pod):
         return False
-    is_wanted = surge_default.applies_to(view, pod.node_name, _get_scope(view, pod))
+    is_wanted = _is_covered(view, pod, surge_default.get_for_node(view, pod.node_name))
     return is_wanted and not (_is_unsuited(view, pod) or surge_refusals.find_refusal(view, pod))
 
 
@@ -466,10 +464,10 @@ def _may_pass_by_default(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool
     deployment = get_deployment(view, pod)
     # The drain that has led to such a surge was on another node, or has ended.
     if pod.has_surge_target or surge.outlasts_drain(view, pod):
-        is_enabled = not surge_default.is_turned_off(view, pod.node_name, SurgeScope.PAST_PDBS)
+        surges = surge_default.get_unless_turned_off(view, pod.node_name)
     else:
-        is_enabled = surge_default.applies_to(view, pod.node_name, SurgeScope.PAST_PDBS)
-    return is_enabled and requires_only_availability(
+        surges = surge_default.get_for_node(view, pod.node_name)
+    return surges.passes_pdbs and requires_only_availability(
         pdb, deployment.spec.desired if deployment else 1
     )
 

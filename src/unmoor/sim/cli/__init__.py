@@ -1,1 +1,1 @@
-"""The commands of the simulator: ``unmoor sim``, ``unmoor demo`` and ``unmoor swarm``."""
+"""The commands of the simulator: ``unmoor sim`` and ``unmoor demo``."""

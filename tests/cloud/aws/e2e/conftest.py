@@ -18,13 +18,13 @@ from tests.support.real_time import TIMEOUT_S
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
+from tests.swarm import versions
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model import kinds, names
 from unmoor.model.crds.definitions import all_crds, karpenter_crds
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.runtime.clock import SystemClock
-from unmoor.sim.swarm import versions
 
 QUEUE = "interruptions"
 USER_DATA_SECRET = "s3cret-join-token"

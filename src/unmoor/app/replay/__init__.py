@@ -1,1 +1,0 @@
-"""Holds only a documented import path. Replays are in ``unmoor.sim.replay``."""
