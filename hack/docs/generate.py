@@ -126,7 +126,7 @@ PAGES = (
             ("checks.md", "Checks", "analysis/check/rules.py", checks.render_lines),
             ("holds.md", "Holds", "policy/holds/table.py", holds.render_lines),
             ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
-            ("reasons.md", "Reasons", "policy/verdict.py", reasons.render_lines),
+            ("reasons.md", "Reasons", "steps/verdict.py", reasons.render_lines),
             ("settings.md", "Settings", "model/config/settings.py", settings.render_settings),
             (
                 "timings.md",

@@ -7,7 +7,7 @@ from hack.docs.markup import code, table
 from unmoor.analysis.diagnosis.gates import get_display_name
 from unmoor.policy.holds import table as holds
 from unmoor.policy.holds.types import Action, Cell, Deadline, Enforced, Rule
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 _STAGES = ("pending", "launching", "before a drain", "during a drain")
 _ACTIONS = {Action.RELEASE: "releases", Action.WAIT: "waits", Action.RECHECK: "rechecks"}

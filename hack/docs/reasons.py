@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from hack.docs.markup import code, plain, table
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 # Python keeps neither comments nor the docstrings of members, so both are read from the source.
 _HEADING = re.compile(r"^    # (.+)\.$", re.MULTILINE)

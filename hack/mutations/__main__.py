@@ -19,7 +19,7 @@ SAFETY_CODE = [
     ROOT / "unmoor" / package
     for package in (
         "policy/pod_moves",
-        "policy/workloads",
+        "drain/workloads",
         "policy/holds",
         "policy/repair",
         "policy/commands",

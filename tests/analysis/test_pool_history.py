@@ -27,8 +27,8 @@ from unmoor.model.disruption import (
     ReplacementSpec,
 )
 from unmoor.model.kinds import DISRUPTIONS, NODES
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.reports.render.history_text import format_history
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 HOUR = 3600
 

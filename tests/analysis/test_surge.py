@@ -12,10 +12,10 @@ from tests.support.app.kubectl_dumps import load_snapshot, propose
 from tests.support.model.v1_manifests import node_pool
 from unmoor.analysis.check.runner import run_checks
 from unmoor.app.cli import main
+from unmoor.drain.surges import surge_eligibility, surge_failure
 from unmoor.model import kinds, names
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
-from unmoor.policy.pod_moves import surge_eligibility, surge_failure
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.replay.run import ReplayScenario, replay

@@ -27,9 +27,9 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import rfc3339
-from unmoor.policy.modes.pause import Pause
-from unmoor.policy.verdict import Reason
+from unmoor.model.state.pause import Pause
 from unmoor.sim.virtual_time import run
+from unmoor.steps.verdict import Reason
 
 SETTINGS = kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, "karpenter")
 

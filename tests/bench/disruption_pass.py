@@ -29,11 +29,11 @@ from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.methods import last_search
 from unmoor.policy.selection import eligibility
 from unmoor.policy.soft_taints.ranks import rank_nodes
-from unmoor.policy.verdict import Method
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.gc_tuning import GcTuner
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.sim.clusters.profile import ClusterProfile
+from unmoor.steps.verdict import Method
 
 CHANGE_ONE_IN = 100
 """One pod in this many changes between two passes."""

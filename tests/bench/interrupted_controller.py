@@ -24,8 +24,6 @@ from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
 from unmoor.kube.rest_config import RestConfig
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.effects import Acknowledge, Delete
-from unmoor.lifecycle.step import Step
 from unmoor.model import kinds
 from unmoor.model.config import settings
 from unmoor.model.config.settings import AWSSettings
@@ -39,6 +37,8 @@ from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
+from unmoor.steps.effects import Acknowledge, Delete
+from unmoor.steps.step import Step
 
 QUIET_S = 3.0
 LIMIT_S = 600

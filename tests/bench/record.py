@@ -18,7 +18,6 @@ from tests.bench.instruments import Stopwatch, print_measured
 from tests.bench.projected_cluster import MOMENT, ProjectedCluster
 from tests.support.builders import replace_fields
 from tests.support.lifecycle.usage import EVICTED
-from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.usage import controller, evictions
 from unmoor.model import kinds, usage_record
 from unmoor.model.cluster import ConfigMap
@@ -29,6 +28,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.clusters.profile import ClusterProfile
+from unmoor.steps.effects import Observe, Patch
 
 MINUTES, STEP_S = 30, 3
 STEPS_PER_MINUTE = round(MINUTE / STEP_S)

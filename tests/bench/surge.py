@@ -19,9 +19,9 @@ from tests.bench.harness import Benchmark, BenchSize, Figure, run_client
 from tests.bench.instruments import Stopwatch
 from tests.support import builders
 from tests.support.policy import tables
+from unmoor.drain.evictions.eviction import Memory
 from unmoor.lifecycle.beside import drain
 from unmoor.lifecycle.disruption import controller
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import handover, names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node

@@ -4,11 +4,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from tests.bench.harness import Figure
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.model import kinds
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
 
 BLOCKING_PDBS = "blockingPdbs"
 """The key of a run's ``find_blocking_pdbs``. Older results lack it."""
@@ -24,7 +24,7 @@ def find_blocking_pdbs(view: View) -> dict[str, list[str]]:
         if not (drifted and drifted.is_true and claim.node_name):
             continue
         for pod in view.pods_on(claim.node_name):
-            if drain.is_blocked_by_pdbs(pod, pdbs := drain.get_pdbs(view, pod)):
+            if pdb_checks.is_blocked_by_pdbs(pod, pdbs := pdb_checks.get_pdbs(view, pod)):
                 blocking.setdefault(claim.node_name, set()).update("/".join(p.key) for p in pdbs)
     return {node: sorted(names) for node, names in blocking.items()}
 

@@ -20,7 +20,7 @@ from tests.support.chaos.network_faults import SINGLE_FAULTS, run_concurrently
 from tests.support.chaos.response_faults import REQUEST_FAULTS, RESPONSE_FAULTS
 from tests.support.chaos.watch_faults import BETWEEN_LINE_FAULTS, LINE_FAULTS
 from tests.support.real_time import in_idle_time
-from unmoor.lifecycle.effects import Delete, Evict
+from unmoor.steps.effects import Delete, Evict
 
 SEEDS = range(1, 13)
 

@@ -38,7 +38,7 @@ from unmoor.app.pause import Pauser, PauseRequest
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339
-from unmoor.policy.modes.pause import make_pause
+from unmoor.model.state.pause import make_pause
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.environment import SimDelays

@@ -21,8 +21,8 @@ from unmoor.app.agent.process import AgentTelemetry
 from unmoor.app.cli import main
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.model.names import SIM_GROUP, WELL_KNOWN_LABELS
-from unmoor.policy.verdict import Reason
 from unmoor.sim.virtual_time import run
+from unmoor.steps.verdict import Reason
 
 SOURCE = Path(unmoor.__file__).parent
 CHART = Path(__file__).parents[2] / "charts/unmoor"

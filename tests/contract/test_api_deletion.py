@@ -14,9 +14,9 @@ from tests.support.contract.api_backends import (
     expect_api_error,
     wall,
 )
+from unmoor.drain.evictions import drain_plan
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import ATTACHMENTS, CONFIG_MAPS, CSI_NODES, DEPLOYMENTS, LEASES, PODS
-from unmoor.policy.drain import drain
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import DeleteOptions
 
@@ -222,7 +222,7 @@ async def test_shortened_grace_period_counts_from_first_deletion(env: ApiEnv) ->
     assert seconds_between(over["deletionTimestamp"], first["deletionTimestamp"]) <= 27
 
     now = wall()
-    kept = await env.delete(timely, grace_s=drain.get_shortened_grace_s(pod, 10, now))
+    kept = await env.delete(timely, grace_s=drain_plan.get_shortened_grace_s(pod, 10, now))
     assert 9 <= seconds_between(now.isoformat(), kept["metadata"]["deletionTimestamp"]) <= 10
 
 

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from tests.support.contract.api_backends import ApiEnv, exists, expect_api_error
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import PDBS, PODS
-from unmoor.policy.drain import drain
 
 PDB_VIOLATION = "Cannot evict pod as it would violate the pod's disruption budget."
 
@@ -363,7 +363,7 @@ async def test_prediction_agrees_with_server(env: ApiEnv, pdb_state: str, policy
             await env.delete(ref)
         pod = msgspec.convert(await env.api.get(ref), PODS.type)
         pdbs = tuple([msgspec.convert(await env.api.get(pdb), PDBS.type) for pdb in refs])
-        if drain.is_blocked_by_pdbs(pod, pdbs):
+        if pdb_checks.is_blocked_by_pdbs(pod, pdbs):
             assert (await expect_api_error(env.evict(ref))).code in {403, 429, 500}, name
             continue
         await env.evict(ref)

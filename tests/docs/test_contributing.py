@@ -9,7 +9,7 @@ import pytest
 
 from tests.tidy import rules, tree
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 PAGE = tree.ROOT / "CONTRIBUTING.md"
 INTERNALS = sorted((tree.ROOT / "docs/contribute").glob("*.md"))
@@ -45,7 +45,7 @@ def test_each_named_file_exists(page: Path) -> None:
 
 
 def test_pages_and_paths_are_found() -> None:
-    assert "lifecycle/step.py" in find_paths(INTERNALS[0].read_text())
+    assert "steps/step.py" in find_paths(INTERNALS[0].read_text())
 
 
 def test_each_placeholder_has_an_example_that_is_used() -> None:

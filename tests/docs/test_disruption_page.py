@@ -21,11 +21,12 @@ from unmoor.model import names
 from unmoor.model.config import settings
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import KINDS, to_core
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.modes import observe_mode, pause
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.modes import observe_mode
+from unmoor.steps.verdict import Method, Reason
 
 PAGES = ("disruption/rules.md", "disruption/consolidation.md", "operate/troubleshooting.md")
 TEXT = "\n".join((tree.ROOT / "docs" / page).read_text() for page in PAGES)

@@ -14,7 +14,7 @@ from tests.tidy import tree
 from unmoor.app.cli import COMMANDS
 from unmoor.model.config.scopes import SETTING_MODES
 from unmoor.model.config.settings import BY_KEY
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 INLINE = re.compile(r"`([^`\n]+)`")
 SHELL = {"sh", "bash", "console"}

@@ -16,9 +16,9 @@ from tests.support.lifecycle.reconcilers import reconcile_disruption
 from tests.support.local_volumes import BOUND, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.real_time import eventually
 from unmoor.app.observability.metrics import Metrics
-from unmoor.lifecycle.effects import MetricSample
 from unmoor.model import names
 from unmoor.sim.apiserver.json_patch import merge
+from unmoor.steps.effects import MetricSample
 
 pytestmark = pytest.mark.e2e
 

@@ -26,20 +26,20 @@ from tests.support.e2e.deployment import DEPLOY, UNMOOR
 from tests.support.lifecycle.usage import RecordedCluster
 from tests.support.real_time import eventually
 from unmoor.app.operator import permissions
+from unmoor.drain.deadlines.rollout_deadline import MIN_GRACE_S
+from unmoor.drain.surges import surge_patches
+from unmoor.drain.surges.surge_spread import Misplaced, Target
 from unmoor.lifecycle.beside import prices
-from unmoor.lifecycle.termination import surge_patches
 from unmoor.model.config import settings
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.rollout_deadline import MIN_GRACE_S
-from unmoor.policy.pod_moves.surge_spread import Misplaced, Target
-from unmoor.policy.verdict import Method
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.virtual_time import EPOCH
 from unmoor.snapshot import pricing
+from unmoor.steps.verdict import Method
 
 pytestmark = pytest.mark.e2e
 

@@ -16,7 +16,6 @@ from tests.support.controlplane import ControlPlane
 from tests.support.real_time import TIMEOUT_S, eventually
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON, Object
 from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import (
@@ -42,6 +41,7 @@ from unmoor.runtime.ports import (
     Unreachable,
 )
 from unmoor.runtime.recorder import EventRecorder
+from unmoor.steps.effects import Publish
 
 pytestmark = pytest.mark.e2e
 

@@ -38,7 +38,6 @@ from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
 from unmoor.engine.reasons import Constraint, FilterFailures
 from unmoor.engine.scheduling import reference
 from unmoor.engine.scheduling.nodes import ExistingNode, PendingNodeClaim
-from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.core.pod import Pod
@@ -46,6 +45,7 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.steps.effects import Create, Nominate
 
 NOMINATION_IS_FEASIBLE = "promises-are-kept"
 NODE_CLAIM_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"

@@ -21,7 +21,6 @@ from tests.support.lifecycle.reconcilers import DISRUPTION, GARBAGE_COLLECTION, 
 from tests.support.lifecycle.workload_recovery import recovering_env
 from unmoor import lifecycle
 from unmoor.lifecycle.disruption import cleanup
-from unmoor.lifecycle.effects import Observe, Terminate
 from unmoor.lifecycle.node_claim import garbage_collection
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
@@ -29,6 +28,7 @@ from unmoor.model.core.meta import Object
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.steps.effects import Observe, Terminate
 
 LOST = Problem(ProblemKind.UNKNOWN, "timeout")
 ELSEWHERE = {names.NODE_POOL: "lost"}

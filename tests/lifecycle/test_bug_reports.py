@@ -21,11 +21,11 @@ from tests.support.lifecycle.scenarios import (
 )
 from tests.support.lifecycle.termination_controller import evicted
 from tests.support.policy import priced_cluster
-from unmoor.lifecycle.effects import Nominate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.observations import Problem, ProblemKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Nominate
+from unmoor.steps.verdict import Reason
 
 CLOUD = Taint(
     key="node.cloudprovider.kubernetes.io/uninitialized", value="true", effect="NoSchedule"

@@ -13,12 +13,12 @@ from tests.support.lifecycle.scenarios import deleted_node_env
 from tests.support.lifecycle.stale_state import deleted_pods
 from tests.support.lifecycle.termination_controller import verdict_reasons
 from tests.support.lifecycle.workload_recovery import recovering_env
-from unmoor.lifecycle.effects import Delete, Terminate
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import ATTACHMENTS
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, Terminate
+from unmoor.steps.verdict import Reason
 
 HOUR_S = 3600.0
 

@@ -4,12 +4,12 @@ import pytest
 
 from tests.support import builders
 from tests.support.builders import condition, node, node_claim
-from unmoor.lifecycle import effects
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
 from unmoor.lifecycle.node_claim import launch, registration
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import object_ref
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps import effects
+from unmoor.steps.effects import AnyEffect, Delete, Patch
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NODE, MACHINE = node(), node_claim()
 

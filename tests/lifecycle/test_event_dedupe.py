@@ -1,12 +1,12 @@
 """Repeated events are dropped for a limited time."""
 
 from tests.support.builders import moment
-from unmoor.lifecycle import event_dedupe
-from unmoor.lifecycle.effects import Evict, Publish
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import Ref
 from unmoor.model.state.snapshot import View
+from unmoor.steps import event_dedupe
+from unmoor.steps.effects import Evict, Publish
 
 NODE = Ref("Node", "a", uid="1")
 BLOCKED = Publish(regarding=NODE, reason="FailedDraining", message="held")

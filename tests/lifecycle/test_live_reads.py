@@ -25,13 +25,13 @@ from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
 from tests.support.lifecycle.stale_state import deleted_pods
 from tests.support.lifecycle.termination_controller import evicted
-from unmoor.lifecycle.effects import Delete, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.effects import Delete, Observe, Terminate
+from unmoor.steps.verdict import Reason, Verdict
 
 
 def listed_nodes(env: FakeEnvironment) -> list[str]:

@@ -33,8 +33,6 @@ from tests.support.lifecycle.reconcilers import (
 )
 from tests.support.policy import priced_cluster
 from unmoor.lifecycle.disruption.due import LastRun
-from unmoor.lifecycle.effects import AnyEffect, Evict, Launch, Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
@@ -45,6 +43,8 @@ from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 from unmoor.policy.methods.last_search import LastSearch
+from unmoor.steps.effects import AnyEffect, Evict, Launch, Publish
+from unmoor.steps.step import Step
 
 RECONCILERS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 PROVISIONING_RECONCILERS = (PROVISIONING, MACHINE)

@@ -8,10 +8,8 @@ from tests.support.lifecycle.disruption_controller import empty_node_claim
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from unmoor.lifecycle.disruption.events import describe_no_candidates, unreplaced_exclusion
-from unmoor.lifecycle.effects import Publish, publish
 from unmoor.lifecycle.node_claim import lease_gc
 from unmoor.lifecycle.status import settings
-from unmoor.lifecycle.step import MAX_EFFECTS, Step, join
 from unmoor.model import kinds
 from unmoor.model.cluster import ConfigMap, Lease
 from unmoor.model.config.settings import CONFIG_MAP_NAME, Settings
@@ -19,7 +17,9 @@ from unmoor.model.core.meta import ObjectMeta, Ref
 from unmoor.model.disruption import ExclusionReason, NodeExclusion
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Publish, publish
+from unmoor.steps.step import MAX_EFFECTS, Step, join
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 PUBLISH = Publish(regarding=Ref("Node", "a"), reason="Example", message="so")
 

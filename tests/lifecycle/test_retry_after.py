@@ -6,10 +6,10 @@ from tests.support import builders
 from tests.support.builders import condition, instance, node, node_claim, pdb, pod
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import GARBAGE_COLLECTION, MACHINE, TERMINATION
-from unmoor.lifecycle.effects import Observe
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+from unmoor.steps.effects import Observe
 
 
 def throttled(env: FakeEnvironment, retry_after_s: float = 45.0) -> Observation[Any]:

@@ -15,8 +15,6 @@ from tests.support.builders import (
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.lifecycle.reconcilers import DISRUPTION, GARBAGE_COLLECTION, TERMINATION
 from unmoor.lifecycle.disruption.proposer import MAX_EVENTS_PER_PASS
-from unmoor.lifecycle.effects import Delete, Evict, Observe, Publish, Terminate
-from unmoor.lifecycle.step import MAX_EFFECTS
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
@@ -24,6 +22,8 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_LAUNCHED, LIFECYCLE_CONDITIONS
 from unmoor.model.kinds import NODES
 from unmoor.model.state.observations import QueryKind
+from unmoor.steps.effects import Delete, Evict, Observe, Publish, Terminate
+from unmoor.steps.step import MAX_EFFECTS
 
 MANY = 5_001
 MAX_STEPS = 40

@@ -18,11 +18,11 @@ from tests.support.lifecycle.reconcilers import ALL, NODE_TEMPLATE
 from tests.support.model.drift_fields import OTHER
 from tests.support.policy import priced_cluster
 from tests.support.policy.rolling_replacement import due_node
-from unmoor.lifecycle.effects import Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import NODE_TEMPLATES, to_wire
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Terminate
+from unmoor.steps.verdict import Method
 
 
 def test_only_old_unclaimed_instances_of_this_cluster_are_collected():

@@ -15,11 +15,11 @@ from tests.support.lifecycle.reconcilers import (
     TERMINATION,
 )
 from tests.support.lifecycle.workload_recovery import recovering_env
-from unmoor.lifecycle.effects import Terminate
 from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED
 from unmoor.model.state.observations import Problem, ProblemKind
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.effects import Terminate
+from unmoor.steps.verdict import Reason, Verdict
 
 NEVER_JOINED = (builders.condition(CLAIM_REGISTERED, "False"),)
 

@@ -10,8 +10,8 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
+from unmoor.model.state.pause import parse_pause
 from unmoor.policy.budgets.budgets import parse_budgets
-from unmoor.policy.modes.pause import parse_pause
 from unmoor.policy.repair.node_health import is_replacement_requested, parse_rules
 from unmoor.policy.schedules.windows import parse_windows
 

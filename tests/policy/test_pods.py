@@ -11,10 +11,10 @@ from tests.support.builders import (
     pod,
     replace_fields,
 )
+from unmoor.drain import pods
+from unmoor.drain.pods import PodDrainClass
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
-from unmoor.policy import pods
-from unmoor.policy.pods import PodDrainClass
 
 
 @pytest.mark.parametrize(

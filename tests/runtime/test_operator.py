@@ -14,8 +14,6 @@ from tests.support.runtime.scripted_api import (
     advance_time,
     api_error,
 )
-from unmoor.lifecycle.effects import Patch
-from unmoor.lifecycle.step import Step
 from unmoor.model.config.settings import CONFIG_MAP_NAME, Settings
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import CONFIG_MAPS, NODES, Resource, object_ref
@@ -27,6 +25,8 @@ from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.reconcile.reconciler import Reconciler
 from unmoor.sim.virtual_time import VirtualClock, run
+from unmoor.steps.effects import Patch
+from unmoor.steps.step import Step
 
 SETTINGS = (CONFIG_MAP_NAME, "karpenter")
 

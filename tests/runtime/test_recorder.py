@@ -18,10 +18,10 @@ from tests.support.kube.fake_server import (
     status,
 )
 from unmoor.kube.client import KubeApi
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.runtime.recorder import ERROR_LOG_INTERVAL_S, EventLimits, EventRecorder
+from unmoor.steps.effects import Publish
 
 NODE = NODES.ref("a", uid="u-a")
 MINUTE = timedelta(minutes=1)

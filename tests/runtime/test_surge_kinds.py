@@ -6,8 +6,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
+from unmoor.drain.facts import batches
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model import kinds, names
-from unmoor.policy.pod_moves import batches, surge_eligibility
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import ApiError

@@ -3,22 +3,9 @@
 import pytest
 
 from tests.support.builders import moment, node, pod
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    Create,
-    Delete,
-    Evict,
-    Launch,
-    Observe,
-    Patch,
-    Publish,
-    Terminate,
-)
-from unmoor.lifecycle.step import Step
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.kinds import MACHINES, object_ref
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.trace import (
     MAX_KEYS,
     MAX_RECORDS,
@@ -29,6 +16,19 @@ from unmoor.runtime.trace import (
     describe_effect,
     format_trace,
 )
+from unmoor.steps.effects import (
+    AnyEffect,
+    Create,
+    Delete,
+    Evict,
+    Launch,
+    Observe,
+    Patch,
+    Publish,
+    Terminate,
+)
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NODE = object_ref(node("a"))
 POD = object_ref(pod("web-1"))

@@ -11,8 +11,8 @@ from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.analysis.explain.setup import add_problems
 from unmoor.analysis.status.report import build_status
+from unmoor.drain.clients import waits
 from unmoor.model import kinds, names
-from unmoor.policy.drain import waits
 from unmoor.reports.render.reports import format_explanation
 from unmoor.reports.render.status_text import format_status
 from unmoor.runtime.ports import DeleteOptions

@@ -20,7 +20,6 @@ from unmoor.app.observability.logging import LogObserver, configure_logging
 from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.interruptions import parse_message
 from unmoor.cloud.simulated.provider import SimulatedCloud
-from unmoor.lifecycle.effects import Create, Evict, Launch, Publish
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.interruption import instance_id
 from unmoor.model.cloudprovider.types import InstanceState, LaunchRequest
@@ -32,6 +31,7 @@ from unmoor.runtime.ports import ApiError, CloudError
 from unmoor.runtime.reconcile.interpreter import MAX_CONCURRENT_REQUESTS
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS, RECONCILERS
 from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.steps.effects import Create, Evict, Launch, Publish
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
 POLL_S = 0.25

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, with_cluster
+from unmoor.drain.clients import waits
 from unmoor.model import kinds, names
 from unmoor.model.moment import HOUR, MINUTE, add_seconds
-from unmoor.policy.drain import waits
 from unmoor.policy.drift import rollout
 from unmoor.sim import fixtures
 from unmoor.sim.node.pod_start import CRASH_LOOP, IMAGE_PULL, LOCK, STUCK, UNREADY

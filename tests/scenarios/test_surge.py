@@ -28,7 +28,7 @@ from tests.swarm.chaos import Interceptor
 from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
-from unmoor.lifecycle.termination import surge_patches
+from unmoor.drain.surges import surge_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
 from unmoor.runtime.middleware import ApiMiddleware

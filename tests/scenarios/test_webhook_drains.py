@@ -12,14 +12,14 @@ from tests.support.sim.webhook_cluster import (
     get_refusal,
     with_webhook_cluster,
 )
-from unmoor.lifecycle.effects import Evict
+from unmoor.drain.clients import waits
 from unmoor.model import kinds, names
 from unmoor.model.config import settings as config
-from unmoor.policy.drain import waits
 from unmoor.runtime.operator import RESCUE_MODE_KINDS
 from unmoor.sim import fixtures
 from unmoor.sim.kubectl_drain import RETRY_S
 from unmoor.sim.node import pod_start
+from unmoor.steps.effects import Evict
 
 CORDON_WAIT_S = 240
 SURGE_TIMEOUT_S = 600

@@ -7,7 +7,7 @@ import pytest
 from tests.invariants.ground_truth import name_of
 from tests.support.builders import pod_manifest
 from tests.support.sim.webhook_cluster import START_S, with_webhook_cluster
-from unmoor.lifecycle.webhook import prevented
+from unmoor.drain.webhook import prevented
 from unmoor.model import kinds, names
 from unmoor.runtime.reconcile.moves import subscribe_moves
 from unmoor.sim import fixtures

@@ -10,7 +10,6 @@ from unmoor.analysis.status.report import build_status
 from unmoor.analysis.status.schema import ProblemKind, StatusReport
 from unmoor.analysis.status.setup import IGNORED, KARPENTER
 from unmoor.app.observability.metrics import Metrics
-from unmoor.lifecycle.effects import MetricSample, Publish
 from unmoor.model.cluster import Event, ObjectReference
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.kinds import DISRUPTIONS
@@ -24,6 +23,7 @@ from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.setup import get_setup
 from unmoor.snapshot.sources import live
 from unmoor.snapshot.types import ClusterSnapshot, Inventory
+from unmoor.steps.effects import MetricSample, Publish
 
 HELD_METRIC, HELD_THRESHOLD_S = "unmoor_webhook_held_seconds", 600
 """The rule of the alert for a client's drain without progress."""

@@ -6,10 +6,10 @@ import pytest
 from tests.support.sim import planted_bugs
 from tests.swarm.chaos import Interceptor
 from tests.swarm.interruptions import has_interruptions
-from unmoor.lifecycle.effects import Acknowledge, Evict
-from unmoor.lifecycle.step import Step
+from unmoor.drain.deadlines import reclaim
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.drain import reclaim
+from unmoor.steps.effects import Acknowledge, Evict
+from unmoor.steps.step import Step
 
 pytestmark = pytest.mark.slow
 SEED = 27

@@ -12,7 +12,7 @@ from tests.tidy import markdown, rules, tree
 from tests.tidy.rules import Measure
 from tests.tidy.tree import Source
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 LIST = "tests/tidy/exceptions.toml"
 EXCEPTIONS = tomllib.loads((tree.ROOT / LIST).read_text())
@@ -97,7 +97,7 @@ def test_every_source_module_has_a_docstring() -> None:
 
 @pytest.mark.parametrize(
     ("module", "values"),
-    [("policy/verdict.py", Reason), ("model/disruption.py", DisruptionPhase)],
+    [("steps/verdict.py", Reason), ("model/disruption.py", DisruptionPhase)],
 )
 def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
     text = "\n".join(

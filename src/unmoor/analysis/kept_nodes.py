@@ -7,7 +7,7 @@ from unmoor.model.kinds import NODES
 from unmoor.model.message import mentions
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes.observe_mode import get_assumed_removed
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 NOT_BLOCKERS = frozenset(
     {

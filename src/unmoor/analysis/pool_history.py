@@ -15,6 +15,7 @@ from unmoor.analysis import lasting_savings
 from unmoor.analysis.history import USD_DIGITS, HistoryEntry, build_entries
 from unmoor.analysis.kept_nodes import KeptNodes, group_kept_nodes
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.drain.recovery import displaced_pods
 from unmoor.lifecycle.disruption.cleanup import group_finished
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model import names
@@ -22,8 +23,8 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import parse_usd
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.methods import registry as methods_registry
@@ -165,7 +166,7 @@ def _is_still_observed(view: View, name: str) -> bool:
     """Return whether the observed commands of a pool describe the present."""
     if (pool := view.node_pool(name)) is None or view.settings.observe:
         return True
-    if observe_mode.has_observe_annotation(pool):
+    if pause.has_observe_annotation(pool):
         return True
     own = (c for c in view.all(DISRUPTIONS).values() if name in c.spec.node_pools)
     latest = max(own, key=lambda command: command.sort_key, default=None)
@@ -193,7 +194,7 @@ def add_blockers(history: PoolHistory, view: View, moment: Moment) -> PoolHistor
     """
     by_name = {summary.pool: summary for summary in history.observed}
     pools = view.sorted(NODE_POOLS)
-    observed = {pool.name for pool in pools if observe_mode.has_observe_annotation(pool)}
+    observed = {pool.name for pool in pools if pause.has_observe_annotation(pool)}
     adopted = {pool.name for pool in pools if is_handed_over(pool)} - observed
     has_observer = any(names.OBSERVER in c.metadata.labels for c in view.all(DISRUPTIONS).values())
     if by_name and (has_observer or not observed):

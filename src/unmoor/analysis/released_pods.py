@@ -4,13 +4,14 @@ No rollout updates a released pod and no scale-down removes it, but its Services
 That is harmless only for as long as something continues the surge.
 """
 
+from unmoor.drain.clients import drainers
+from unmoor.drain.facts import leaving_nodes, voluntary_drain
+from unmoor.drain.surges import surge, surge_timeout
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drainers, voluntary_drain
-from unmoor.policy.pod_moves import leaving_nodes, surge, surge_timeout
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 TIMEOUT_MARGIN_S = 120.0
 """A running controller has acted on a surge by this long after its timeout."""

@@ -4,16 +4,16 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.pdbs import pdb_advice, pdb_checks
+from unmoor.drain.surges import surge_eligibility, surge_refusals
+from unmoor.drain.workloads import deployments
 from unmoor.model import handover, names
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import drain, pdb_advice
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.pod_moves import surge_eligibility, surge_refusals
-from unmoor.policy.verdict import Hold
-from unmoor.policy.workloads import deployments
+from unmoor.steps.verdict import Hold
 
 ACTION = f"annotate the Deployment with {names.SURGE}=true to start the new pod first"
 
@@ -81,7 +81,7 @@ def find_blocked_pod(
         (pod, pdb)
         for pod in ctx.candidate_cache.get_counted_pods(node)
         for pdb in ctx.candidate_cache.get_pdbs(pod)
-        if "/".join(pdb.key) == pdb_name and drain.is_pdb_exhausted(pdb, pod)
+        if "/".join(pdb.key) == pdb_name and pdb_checks.is_pdb_exhausted(pdb, pod)
         if not surge_eligibility.passes_pdb(ctx.view, pod, pdb)
     )
     return next(blocked, None)

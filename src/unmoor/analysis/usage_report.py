@@ -24,9 +24,9 @@ from unmoor.model import usage_record
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS
 from unmoor.model.moment import HOUR, MINUTE, to_utc
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.model.usage_record import Day, PoolRecord, Record, Stage, Usage, sum_usage
-from unmoor.policy.modes.modes import get_mode
 
 MAX_SPAN_DAYS = 366
 """Days without a record are listed only this far back."""

@@ -20,6 +20,7 @@ from unmoor.analysis.check.surges import list_passed_pdbs, list_skewed_workloads
 from unmoor.analysis.mistakes.objects import describe_mistakes
 from unmoor.app import karpenter
 from unmoor.app.adoption_dry_runs import WriteCheck
+from unmoor.drain.surges.surge_eligibility import list_surging_by_default
 from unmoor.errors import Failure
 from unmoor.model import handover, names
 from unmoor.model.cluster import Lease
@@ -28,7 +29,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import LEASES, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.policy.drift.rollout import find_halt
 from unmoor.policy.modes.karpenter_lease import judge_leases
-from unmoor.policy.pod_moves.surge_eligibility import list_surging_by_default
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 from unmoor.snapshot import loader

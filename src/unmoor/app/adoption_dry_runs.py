@@ -10,7 +10,6 @@ from collections.abc import Awaitable
 import msgspec
 
 from unmoor.analysis.check.adoption import MAX_PROBLEM_CHARS, Difference, make_difference
-from unmoor.lifecycle import effects
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON
@@ -19,6 +18,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import Api, PortError
+from unmoor.steps import effects
 
 NAME = "unmoor-dry-run"
 _DENIAL = re.compile(r"denied (the )?request")

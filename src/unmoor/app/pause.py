@@ -19,9 +19,9 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.installation import choose_namespace
 from unmoor.model.kinds import CONFIG_MAPS, LEASES, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.moment import MAX_TIME
-from unmoor.policy.modes import pause
+from unmoor.model.state import pause
+from unmoor.model.state.pause import Pause
 from unmoor.policy.modes.karpenter_lease import judge_leases
-from unmoor.policy.modes.pause import Pause
 from unmoor.runtime.leader_election import LEASE_NAME
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, PortError, Query
 

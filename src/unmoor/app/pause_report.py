@@ -15,7 +15,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODES
-from unmoor.policy.modes import pause, permission
+from unmoor.model.state import pause
+from unmoor.policy.modes import permission
 from unmoor.runtime.ports import Clock, PortError
 from unmoor.snapshot import loader
 from unmoor.snapshot.instance_types import PriceSource

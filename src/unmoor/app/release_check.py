@@ -16,7 +16,7 @@ from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PODS
-from unmoor.policy.modes import pause
+from unmoor.model.state import pause
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError, Query
 from unmoor.snapshot import loader
 from unmoor.snapshot.instance_types import PriceSource

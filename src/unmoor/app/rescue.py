@@ -11,7 +11,6 @@ from unmoor.app.connect import check_served
 from unmoor.app.drain.dry_run import get_node
 from unmoor.app.drain.runner import PERMANENT_ERRORS
 from unmoor.errors import Failure
-from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.shutdown.rescue import (
     RescueCheck,
     RescueProgress,
@@ -29,6 +28,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, Clock, Cloud, Fencing, Query
 from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.recorder import EventRecorder
+from unmoor.steps.effects import Patch
 
 POLL_S = 0.5
 WATCHED: tuple[Resource[Any], ...] = (

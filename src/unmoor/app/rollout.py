@@ -16,6 +16,7 @@ from unmoor.analysis.rollout.schema import PoolRollout, RolloutReport, RolloutSt
 from unmoor.analysis.status.schema import ControllerState
 from unmoor.analysis.status.setup import check_crds, check_self_report, judge_controller
 from unmoor.app.handover import require_pools
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.errors import Failure
 from unmoor.kube.client import KubeApi
 from unmoor.kube.request import ApiRequest
@@ -24,7 +25,6 @@ from unmoor.model.duration import format_rounded
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import rfc3339
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drift import rollout, shared_halt, unmarked_drift
 from unmoor.policy.modes import permission
 from unmoor.policy.schedules.annotation_errors import validate_annotations

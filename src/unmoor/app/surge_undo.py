@@ -9,21 +9,21 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from unmoor.app.moves import report_move
-from unmoor.lifecycle.effects import Evict, Patch
-from unmoor.lifecycle.termination.surge_patches import unmark_surplus, unmark_target
-from unmoor.lifecycle.termination.surge_undo import build_effect
+from unmoor.drain.surges import surge, surge_undo
+from unmoor.drain.surges.surge_patches import unmark_surplus, unmark_target
+from unmoor.drain.surges.surge_rejections import is_denial
+from unmoor.drain.surges.surge_undo import UndoAction
+from unmoor.drain.surges.undo_steps import build_effect
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, Object
 from unmoor.model.kinds import Resource
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge, surge_undo
-from unmoor.policy.pod_moves.surge_rejections import is_denial
-from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, build_eviction_body
 from unmoor.runtime.reconcile.interpreter import build_patch_body
+from unmoor.steps.effects import Evict, Patch
 
 MAX_ROUNDS = 20
 POLL_S = 0.3

@@ -9,7 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import (
@@ -20,6 +19,7 @@ from unmoor.model.karpenter.node_claim import (
     NodeClaim,
 )
 from unmoor.model.moment import Moment
+from unmoor.steps.effects import MetricSample, Patch, set_conditions, with_condition
 
 
 def true(kind: str, reason: str = "", message: str = "") -> Condition:

@@ -5,8 +5,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from unmoor.lifecycle import conditions, instance_status
-from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged, publish_all
-from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import instance_id
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
@@ -14,10 +12,12 @@ from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import stuck_instances
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.verdict import Verdict
+from unmoor.policy import stuck_instances
+from unmoor.steps.effects import MetricSample, Patch, patch_if_unchanged, publish_all
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import Verdict
 
 MAX_EVENTS_PER_STEP = 20
 MAX_RECORDED_INSTANCES = 100

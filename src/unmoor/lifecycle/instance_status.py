@@ -11,8 +11,6 @@ NodeClaim or Node, so it survives a restart. A state that the cloud does report 
 from datetime import datetime
 from typing import Any
 
-from unmoor.lifecycle.effects import MarkUnavailable, Observe
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
@@ -23,7 +21,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy import node_heartbeat
 from unmoor.policy.provisioning import launch_failures, offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import MarkUnavailable, Observe
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_STATE_REASON_CHARS = 300
 _TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, ProblemKind.NOT_FOUND})

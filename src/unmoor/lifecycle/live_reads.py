@@ -14,8 +14,6 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import node_classes
-from unmoor.lifecycle.effects import Observe
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.meta import Object, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.discovery import get_selectors
@@ -23,11 +21,13 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_class import validate
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Observe
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def cloud_queries_due(view: View, moment: Moment) -> tuple[Observe, ...]:

@@ -5,7 +5,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def check_rejected_write(

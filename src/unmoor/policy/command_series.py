@@ -28,7 +28,7 @@ from unmoor.model.kinds import (
     AnyResource,
 )
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 Series = Iterable[Sequence[Disruption]]
 """For each subject, such as a pool or a workload, its commands with the oldest first."""

@@ -20,7 +20,7 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.validation import truncate_text
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope, Verdict
+from unmoor.steps.verdict import Ends, Hold, Method, Reason, Scope, Verdict
 
 BLOCKED_EVENT = "DeprovisioningBlocked"
 MAX_COMMAND_NODES = 1_000

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from unmoor import __version__
+from unmoor.drain.workloads import pod_groups
 from unmoor.lifecycle.usage import controller as usage_controller
 from unmoor.lifecycle.usage import evictions
 from unmoor.model import kinds, names
@@ -25,7 +26,6 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.modes import karpenter_lease
-from unmoor.policy.workloads import pod_groups
 from unmoor.runtime import owner_counts
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
 from unmoor.runtime.cache.store import Store

@@ -2,10 +2,10 @@
 
 from typing import Any
 
+from unmoor.drain.workloads import owners, workload_health
+from unmoor.drain.workloads.workload_health import owner_counts
 from unmoor.model import kinds
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.workloads import owners, workload_health
-from unmoor.policy.workloads.workload_health import owner_counts
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
 

@@ -12,7 +12,6 @@ from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.cloudprovider.interruption import Interruption
 from unmoor.model.cloudprovider.types import (
     CloudInstance,
@@ -25,6 +24,7 @@ from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.kinds import ADDRESSABLE_KINDS, Resource
 from unmoor.model.moment import Moment
+from unmoor.steps.effects import Publish
 
 
 class PortError(Exception):

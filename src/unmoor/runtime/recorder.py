@@ -17,7 +17,6 @@ from typing import Any, Literal
 import msgspec
 import structlog
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import escape_unprintable
@@ -25,6 +24,7 @@ from unmoor.model.kinds import EVENTS, KINDS
 from unmoor.model.moment import rfc3339
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.runtime.rate_limit import TokenBucket
+from unmoor.steps.effects import Publish
 
 CLUSTER_SCOPED_NAMESPACE = "default"
 """The namespace of events on cluster-scoped objects, where kubectl expects them."""

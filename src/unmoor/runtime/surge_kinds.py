@@ -15,13 +15,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from unmoor.drain.surges import surge_default
+from unmoor.drain.surges.surge_eligibility import NOT_PERMITTED
 from unmoor.model import kinds, names, spelling
 from unmoor.model.config.parsers import ALL
 from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core.meta import Object
 from unmoor.model.kinds import Resource
-from unmoor.policy.pod_moves import surge_default
-from unmoor.policy.pod_moves.surge_eligibility import NOT_PERMITTED
 from unmoor.runtime.cache.informer import ErrorHandler, Informer
 from unmoor.runtime.cache.store import Store
 

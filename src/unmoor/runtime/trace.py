@@ -11,7 +11,11 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.effects import (
+from unmoor.model.formatting import pluralize
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem
+from unmoor.runtime.reconcile.reconciler import Key
+from unmoor.steps.effects import (
     Acknowledge,
     AnyEffect,
     AssumeConditions,
@@ -27,11 +31,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     Terminate,
 )
-from unmoor.lifecycle.step import Step
-from unmoor.model.formatting import pluralize
-from unmoor.model.moment import Moment
-from unmoor.model.state.observations import Problem
-from unmoor.runtime.reconcile.reconciler import Key
+from unmoor.steps.step import Step
 
 MAX_KEYS = 5_000
 MAX_RECORDS_PER_KEY = 40

@@ -14,23 +14,23 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.webhook import downtime, reports
+from unmoor.drain.clients import drainers
+from unmoor.drain.webhook import answer, downtime, external_drain, reports
+from unmoor.drain.webhook.answer import Answer, Result
 from unmoor.model import kinds, names
 from unmoor.model.core.admission_review import EvictionRequest, decode_request, encode_response
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.drain import drainers
-from unmoor.policy.webhook import answer, external_drain
-from unmoor.policy.webhook.answer import Answer, Result
+from unmoor.policy import drains
 from unmoor.runtime import webhook_counts
 from unmoor.runtime.leader_election import LeaderElector
 from unmoor.runtime.ports import Api, PortError, Unreachable
 from unmoor.runtime.reconcile.loop import ReconcileLoop
 from unmoor.runtime.trace import StepRecord
 from unmoor.runtime.webhook_records import DepartureTracker
+from unmoor.steps.step import Step
 
 NAME = "webhook-answers"
 """Logs and metrics list the answers under this controller."""
@@ -125,7 +125,8 @@ class EvictionWebhook:
         moment = self._clock.now()
         try:
             with self._store.memos.unchanged():
-                decided = answer.answer(self._store, node, pod, request.username, moment)
+                ctx = drains.build_client_context(self._store, node, moment, request.username)
+                decided = answer.answer(ctx, pod)
             self._departures.note_request(request, decided)
             self._count(node, pod, decided, moment)
         except Exception:  # noqa: BLE001  # a bug; it is recorded, and must not block a drain
@@ -211,8 +212,11 @@ class EvictionWebhook:
 
     def _answer_without_leader(self, request: EvictionRequest) -> bytes:
         moment, earlier = self._clock.now(), self._outage
-        drained = self._get_drained(request)
-        if drained is None or answer.has_given_way(self._store, *drained, request.username, moment):
+        if (drained := self._get_drained(request)) is None:
+            return encode_response(request)
+        node, pod = drained
+        ctx = drains.build_client_context(self._store, node, moment, request.username)
+        if answer.has_given_way(ctx, pod):
             return encode_response(request)
         first_at, transitions = moment.mono, self._leader.transitions if self._leader else 0
         if earlier and earlier.includes(moment.mono, transitions):

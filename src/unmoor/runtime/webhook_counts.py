@@ -11,12 +11,12 @@ from typing import Annotated
 
 import msgspec
 
+from unmoor.drain.facts.availability import ADMITTED_S
+from unmoor.drain.workloads.workload_health.owner_counts import OwnerCount
 from unmoor.model import kinds
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.pod_moves.availability import ADMITTED_S
-from unmoor.policy.workloads.workload_health.owner_counts import OwnerCount
 from unmoor.runtime.cache.store import Store
 
 MAX_ENTRIES = 250

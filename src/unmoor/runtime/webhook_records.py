@@ -7,19 +7,20 @@ prevented outage. Only the leader sees the requests, so only it reports.
 from collections.abc import Callable
 from typing import Any
 
-from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.webhook import departures, prevented
-from unmoor.lifecycle.webhook.departures import EvictionAttempts
-from unmoor.lifecycle.webhook.prevented import PreventedOutage
+from unmoor.drain.clients import drainers
+from unmoor.drain.surges import surge
+from unmoor.drain.webhook import departures, prevented
+from unmoor.drain.webhook.answer import Answer, Result
+from unmoor.drain.webhook.departures import EvictionAttempts
+from unmoor.drain.webhook.prevented import PreventedOutage
 from unmoor.model import kinds
 from unmoor.model.core.admission_review import EvictionRequest
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
-from unmoor.policy.drain import drainers
-from unmoor.policy.pod_moves import surge
-from unmoor.policy.webhook.answer import Answer, Result
+from unmoor.policy import drains
 from unmoor.runtime.reconcile.loop import ReconcileLoop
+from unmoor.steps.step import Step
 
 
 class DepartureTracker:
@@ -41,7 +42,9 @@ class DepartureTracker:
             self._attempts[pod.uid] = departures.add_attempt(earlier, request, answer, now)
 
     def note_first_refusal(self, node: Node, pod: Pod, moment: Moment) -> None:
-        if outage := prevented.find_outage(self._store, node, pod, moment):
+        if outage := prevented.find_outage(
+            drains.build_client_context(self._store, node, moment), pod
+        ):
             outages, key = self._outages.setdefault(node.name, {}), str(outage.workload)
             outages[key] = outages[key].merge(outage) if key in outages else outage
 

@@ -13,7 +13,6 @@ from datetime import datetime
 from random import Random
 from typing import Any, ClassVar, Literal
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON, Object, Ref
 from unmoor.model.kinds import KINDS, object_ref, served_as
 from unmoor.model.moment import Moment
@@ -22,6 +21,7 @@ from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PatchType, PortError
 from unmoor.runtime.reconcile.workqueue import WorkQueue
+from unmoor.steps.effects import Publish
 
 NOT_FOUND = 404
 CONFLICT = 409

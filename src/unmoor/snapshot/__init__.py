@@ -11,6 +11,6 @@
 collect what a report says about the controllers and the prices.
 
 For a cluster with Karpenter, the loader sets ``identity.reports_beside``, which selects
-``BesideReportMode`` in ``policy/modes/modes.py``. If you add a difference between the modes, decide
+``BesideReportMode`` in ``model/state/modes.py``. If you add a difference between the modes, decide
 there whether a report needs it.
 """

@@ -29,12 +29,13 @@ from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
 )
 from unmoor.model.moment import Moment, to_utc
+from unmoor.model.state import modes
+from unmoor.model.state.managed_by import check_cluster_name, get_scheme
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.context import bill
-from unmoor.policy.modes import handover_state, modes, permission
+from unmoor.policy.modes import handover_state, permission
 from unmoor.policy.modes.karpenter_lease import judge_leases
-from unmoor.policy.modes.managed_by import check_cluster_name, get_scheme
 from unmoor.policy.provisioning import buffers
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable

@@ -11,7 +11,7 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.formatting import join_limited
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import LEASES, NODE_CLAIMS
-from unmoor.policy.modes import modes
+from unmoor.model.state import modes
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.snapshot.types import FORBIDDEN, INPUT_KINDS, RBAC_REMEDY, ClusterSnapshot
 

@@ -4,8 +4,8 @@ import pytest
 
 from tests.support.app.kubectl_dumps import load_snapshot, node, obj, pod
 from unmoor.analysis.check.runner import run_checks
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.model import kinds
-from unmoor.policy.drain import drain
 
 CLUSTER = {"apiVersion": "postgresql.cnpg.io/v1", "kind": "Cluster", "name": "pg", "uid": "pg"}
 STATEFUL_SET = CLUSTER | {"apiVersion": "apps/v1", "kind": "StatefulSet"}
@@ -52,7 +52,7 @@ def test_a_pdb_on_a_leader_needs_a_switchover(controller, manager, key, values, 
     items = (*pods, budget({key: values[0]}, manager))
     [finding] = check_pdbs(*items)
     view = load_snapshot(node("a"), *items).store
-    message = drain.describe_pdb_block(view, view.sorted(kinds.PODS)[0], view.pdbs_in("shop"))
+    message = pdb_checks.describe_pdb_block(view, view.sorted(kinds.PODS)[0], view.pdbs_in("shop"))
 
     assert finding.rule == ("pdb-on-leader" if is_leader else "pdb-single-replica")
     assert ("switchover" in message, "add ready pods" in message) == (is_leader, not is_leader)

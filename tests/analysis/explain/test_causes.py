@@ -21,12 +21,12 @@ from tests.support.policy.priced_cluster import (
 from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
+from unmoor.drain.pdbs import pdb_advice
 from unmoor.model import kinds, names, resources
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.work import EXPLANATION_BUDGET, EXPLANATION_COST
-from unmoor.policy.drain import pdb_advice
 
 A, B = node("a", SMALL), node("b", SMALL)
 PROTECTED = {"annotations": {names.DO_NOT_DISRUPT: "true"}}

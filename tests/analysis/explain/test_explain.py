@@ -39,7 +39,6 @@ from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle.disruption import search
-from unmoor.lifecycle.effects import Create
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.taint import LESS_PREFERRED
@@ -56,6 +55,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.policy.budgets import budgets
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.schedules import allowed_times
+from unmoor.steps.effects import Create
 
 
 def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:

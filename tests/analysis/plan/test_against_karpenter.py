@@ -25,7 +25,7 @@ from unmoor.policy.consolidation import karpenter_rules
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.cost.removal import try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 SCOPE = PlanScope(wait_s=8 * HOUR)
 

@@ -9,12 +9,12 @@ from tests.support.app.running_work import PROTECTED, commands, pool
 from tests.support.app.v1_dumps import member, run
 from tests.support.app.volumes import EBS, attachment, volume
 from tests.support.app.workloads import replica, unready, with_claim
+from unmoor.drain.workloads.workload_health import StuckNodes
 from unmoor.engine.binpacking import scheduler
 from unmoor.engine.scheduling import reference
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.soft_taints.ranks import rank_nodes
-from unmoor.policy.workloads.workload_health import StuckNodes
 
 NO_SLOT = {"errorCode": 8}
 RULE = "node-cannot-attach-volumes"

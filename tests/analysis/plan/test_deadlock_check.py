@@ -26,8 +26,8 @@ from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
-from unmoor.policy.verdict import Method
 from unmoor.snapshot.loader import SnapshotOptions, from_files
+from unmoor.steps.verdict import Method
 
 EXPIRATION = frozenset({Method.EXPIRATION})
 BIG = "m5.4xlarge"

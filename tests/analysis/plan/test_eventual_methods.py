@@ -13,10 +13,10 @@ from tests.support.app.v1_dumps import member, node_pool, plan, read_report, run
 from unmoor.analysis.apply import direct_mode, preconditions
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model import names
-from unmoor.policy.verdict import Reason
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver.json_patch import merge
 from unmoor.sim.replay.run import ReplayScenario, replay
+from unmoor.steps.verdict import Reason
 
 STARTUP_TAINT = {"key": "example.com/agent", "effect": "NoSchedule"}
 SHIFT_TAINT = {"key": names.ZONAL_SHIFT, "effect": "NoSchedule"}

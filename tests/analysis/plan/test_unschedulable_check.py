@@ -25,8 +25,8 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal, try_removal
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Method, Reason
 from unmoor.sim.fixtures import settings_config_map
+from unmoor.steps.verdict import Method, Reason
 
 
 @pytest.mark.parametrize(

@@ -21,9 +21,9 @@ from unmoor.model.karpenter.provisioner import Consolidation
 from unmoor.model.kinds import NODES, PROVISIONERS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Reason
 from unmoor.reports.render.plan_wording import RISK_PHRASES
 from unmoor.snapshot.loader import from_files
+from unmoor.steps.verdict import Reason
 
 ROOT = Path(__file__).parents[3]
 SAMPLE = ROOT / "examples/sample-cluster.json.gz"

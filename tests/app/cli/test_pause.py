@@ -15,7 +15,7 @@ from unmoor.model import handover, kinds, names
 from unmoor.model.config import settings
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import rfc3339
-from unmoor.policy.modes import pause
+from unmoor.model.state import pause
 
 POOL = kinds.NODE_POOLS.ref("default")
 SETTINGS = kinds.CONFIG_MAPS.ref(settings.CONFIG_MAP_NAME, "karpenter")

@@ -5,10 +5,10 @@ import pytest
 from tests.support.builders import daemon_pod, mirror_pod, moment, pod
 from unmoor.app.drain import drain_warnings
 from unmoor.app.drain.drain_warnings import DrainWarning
+from unmoor.drain.pods import StuckPodTimeouts
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import EmptyDirSource, Volume
-from unmoor.policy.pods import StuckPodTimeouts
 
 SCRATCH = Volume(empty_dir=EmptyDirSource())
 DO_NOT_EVICT = {names.DO_NOT_EVICT: "true"}

@@ -5,9 +5,9 @@ import pytest
 from tests.support.scenarios import objects
 from tests.support.scenarios.telemetry import capture_telemetry
 from unmoor.app.observability.log_messages import format_verdict
-from unmoor.lifecycle.termination.events import STALLED_S, STRICT_PDB_STALLED_S
+from unmoor.drain.evictions.events import STALLED_S, STRICT_PDB_STALLED_S
 from unmoor.model import kinds
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 POOL = "shop"
 

@@ -8,10 +8,10 @@ from tests.support.app.metrics import FakeClock
 from tests.support.app.observability_logging import WALL, logged_lines, record
 from unmoor.app.observability.log_messages import QUEUE_DEPTH
 from unmoor.app.observability.logging import LogObserver, configure_logging
-from unmoor.lifecycle.effects import MarkUnavailable, MetricSample
-from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.runtime.trace import EffectOutcome, StepRecord
+from unmoor.steps.effects import MarkUnavailable, MetricSample
+from unmoor.steps.step import Step
 
 
 @pytest.fixture

@@ -11,7 +11,17 @@ from tests.support import builders
 from tests.support.app.metrics import FakeClock
 from tests.support.app.observability_logging import WALL, logged_lines, record
 from unmoor.app.observability.logging import MAX_FIELD_CHARS, LogObserver, configure_logging
-from unmoor.lifecycle.effects import (
+from unmoor.model.cloudprovider.types import LaunchRequest
+from unmoor.model.config.settings import Settings
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import Ref
+from unmoor.model.kinds import CONFIG_MAPS, PODS
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.cache.informer import InvalidObjectMessage
+from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace
+from unmoor.steps.effects import (
     AnyEffect,
     Create,
     Delete,
@@ -23,18 +33,8 @@ from unmoor.lifecycle.effects import (
     Publish,
     Terminate,
 )
-from unmoor.lifecycle.step import Step
-from unmoor.model.cloudprovider.types import LaunchRequest
-from unmoor.model.config.settings import Settings
-from unmoor.model.config.timing import Timing
-from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import CONFIG_MAPS, PODS
-from unmoor.model.moment import Moment
-from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method, Reason, Verdict
-from unmoor.runtime.cache.informer import InvalidObjectMessage
-from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NODE = Ref("Node", "a", uid="u1")
 POD = Ref("Pod", "web-1", namespace="shop", uid="u2")

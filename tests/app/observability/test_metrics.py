@@ -23,8 +23,6 @@ from unmoor.app.observability.metrics import (
     Metrics,
     compute_quantile,
 )
-from unmoor.lifecycle.effects import Delete, Evict, MetricSample
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import Moment
@@ -33,6 +31,8 @@ from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.loop import InlineExecutor
 from unmoor.runtime.trace import EffectOutcome, StepRecord
+from unmoor.steps.effects import Delete, Evict, MetricSample
+from unmoor.steps.step import Step
 
 NODE = Ref("Node", "a")
 

@@ -22,9 +22,9 @@ from tests.support.chaos.network_faults import SINGLE_FAULTS, run_concurrently
 from tests.support.controlplane import ControlPlane
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
+from unmoor.steps.effects import Delete, Evict
 
 BATCHES = [range(start, start + 12) for start in range(100, 160, 12)]
 MAX_RETAINED_BYTES = 2**20

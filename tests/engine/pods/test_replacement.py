@@ -18,6 +18,7 @@ from tests.support.policy.priced_cluster import (
 from tests.support.pool_kinds import PROVISIONER_ONLY
 from unmoor.analysis.plan.build import build_plan
 from unmoor.app.cli import main
+from unmoor.drain.recovery import workload_recovery
 from unmoor.engine.pods.pod_info import build_pod_info
 from unmoor.engine.pods.replacement import are_templates_unchanged, predict_replacement
 from unmoor.model import kinds, names
@@ -26,7 +27,6 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import unsimulated
 from unmoor.policy.jobs import job_failure
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.reports.render.plan_text import moved_pods_by_node
 from unmoor.snapshot.loader import from_files
 

@@ -10,11 +10,11 @@ from tests.support.lifecycle.rollout_pool import (
     list_old,
 )
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
+from unmoor.drain.surges.surge_eligibility import will_surge
 from unmoor.model import handover, names
 from unmoor.model.kinds import DEPLOYMENTS, NODE_CLAIMS, NODES, PODS, SURGE_RESOURCES
 from unmoor.model.moment import MINUTE
 from unmoor.policy.context.concurrency import list_running
-from unmoor.policy.pod_moves.surge_eligibility import will_surge
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ApiError
@@ -138,7 +138,7 @@ async def test_a_denied_patch_does_not_keep_a_drifted_node(cluster, message):
 )
 @with_cluster(BESIDE)
 async def test_the_surge_on_a_lone_node_fails(cluster, replicas, max_wait):
-    """``tests/policy/pod_moves/test_decision.py`` has the other causes of a failure."""
+    """``tests/drain/test_decision.py`` has the other causes of a failure."""
     await add_nodes(cluster, "a", replicas)
     annotate(cluster, "a0", {STUCK: "Unready"})
     await roll(cluster, unmoor__maxWait=max_wait)

@@ -6,7 +6,6 @@ from tests.support import builders
 from tests.support.builders import at, moment
 from tests.support.policy.hold_stages import StagedCluster
 from tests.support.sim.simulated_cluster import BESIDE, with_cluster
-from unmoor.lifecycle import effects
 from unmoor.lifecycle.beside import drain
 from unmoor.lifecycle.disruption import orchestration
 from unmoor.model import names
@@ -16,6 +15,7 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import NODES
 from unmoor.policy.health.alerts import AlertStatus
 from unmoor.policy.modes.karpenter_lease import LEASE_NAME
+from unmoor.steps import effects
 
 MANY = drain.MAX_SEPARATE_STARTS + 1
 

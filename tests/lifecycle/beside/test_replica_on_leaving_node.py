@@ -2,7 +2,7 @@
 
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.model import kinds, names
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 async def start_two_replicas(cluster):

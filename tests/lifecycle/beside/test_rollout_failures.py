@@ -13,12 +13,12 @@ from tests.support.lifecycle.rollout_pool import (
 )
 from tests.support.sim.simulated_cluster import BESIDE, POOL, with_cluster
 from unmoor.analysis.rollout.status import get_status
+from unmoor.drain.facts.successor import Successors
 from unmoor.model import names
 from unmoor.model.kinds import DEPLOYMENTS, DISRUPTIONS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import MINUTE
 from unmoor.policy.drift.rollout import find_halt
 from unmoor.policy.holds.replicas import name_halted_pool
-from unmoor.policy.pod_moves.successor import Successors
 from unmoor.sim.apiserver.pod_admission import POD_QUOTA, REFUSE_PODS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
 

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from tests.support.sim.simulated_cluster import BESIDE, LONG_DRAINS, POOL, with_cluster
+from unmoor.drain.clients import waits
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, EVENTS, NODE_CLAIMS, NODES, PODS
 from unmoor.model.moment import rfc3339
-from unmoor.policy.drain import waits
 from unmoor.sim import fixtures
 from unmoor.sim.node.kubelet import RUN_SECONDS
 

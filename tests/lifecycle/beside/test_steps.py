@@ -24,9 +24,9 @@ from tests.support.policy.tables import (
     table,
     unready,
 )
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.facts import load_balancers
 from unmoor.lifecycle.beside import drain, pools, prices
-from unmoor.lifecycle.effects import Delete, Evict, Patch, Publish
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.price_status import PriceStatus
@@ -34,7 +34,7 @@ from unmoor.model.core import taint
 from unmoor.model.karpenter.node_overlay import NodeOverlay
 from unmoor.model.moment import HOUR
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.pod_moves import load_balancers
+from unmoor.steps.effects import Delete, Evict, Patch, Publish
 
 ADOPTED = edit(
     StagedCluster("beside").build_view().node_pool("default"),

@@ -22,12 +22,12 @@ from tests.support.lifecycle.disruption_controller import (
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, DISRUPTION, TERMINATION
 from tests.support.pool_kinds import PROVISIONER_ONLY
-from unmoor.lifecycle.effects import Create, Delete, Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason, NodeExclusion
 from unmoor.model.kinds import DISRUPTIONS, MACHINES
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Create, Delete, Patch
+from unmoor.steps.verdict import Reason
 
 FOREIGN_FINALIZER = "example.org/hold"
 

@@ -14,7 +14,7 @@ from tests.support.lifecycle.disruption_controller import (
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def test_user_cordon_set_after_uncordon_is_kept() -> None:

@@ -28,7 +28,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 
 def test_drifted_node_is_deleted_after_replacement_is_ready() -> None:

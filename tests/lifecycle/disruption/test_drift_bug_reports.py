@@ -32,7 +32,6 @@ from tests.support.policy.priced_cluster import (
     make_context,
     pod,
 )
-from unmoor.lifecycle.effects import AnyEffect, Create
 from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import DisruptionPhase, ReplacementSpec
@@ -41,7 +40,8 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import rfc3339
 from unmoor.policy.command_reasons import strip_names
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.effects import AnyEffect, Create
+from unmoor.steps.verdict import Method, Reason
 
 
 def requirement(key: str, *values: str) -> dict[str, Any]:

@@ -14,13 +14,13 @@ from tests.support.builders import (
     replace_fields,
 )
 from unmoor.lifecycle.disruption.due import DueParts
-from unmoor.lifecycle.effects import Delete, MetricSample
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import object_ref
+from unmoor.steps.effects import Delete, MetricSample
+from unmoor.steps.step import Step
 
 COMMAND = replace_fields(disruption(), spec__replacements=(ReplacementSpec(name="m-new"),))
 CLUSTER = (node_pool(), COMMAND, node("a"), node("b"), node_claim("m-b"), pod("web-1", on="b"))

@@ -12,11 +12,11 @@ from tests.support.lifecycle.disruption_controller import (
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION, TERMINATION
 from tests.support.lifecycle.scenarios import get_node
-from unmoor.lifecycle.effects import Create, Delete
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Create, Delete
+from unmoor.steps.verdict import Reason
 
 STUCK_DELETING: dict[str, Any] = {
     "metadata__finalizers": ("example.org/hold",),

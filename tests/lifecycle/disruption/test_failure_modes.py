@@ -19,11 +19,11 @@ from tests.support.lifecycle.replacements import (
 )
 from tests.support.policy.priced_cluster import SMALL, node, pod
 from tests.support.pool_kinds import PROVISIONER_ONLY
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.steps.effects import AnyEffect, Delete, Patch
 
 LIVENESS_S = 900
 """The registration timeout."""

@@ -21,8 +21,8 @@ from tests.support.lifecycle.replacements import (
     replacement,
     underutilized_env,
 )
-from unmoor.lifecycle.effects import Create, Delete, Patch
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason
+from unmoor.steps.effects import Create, Delete, Patch
 
 Removal = Callable[[FakeEnvironment, str], None]
 """Removes the named node, its Machine, or both."""

@@ -32,7 +32,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 # A NodePool's status says whether its class exists.
 RECONCILERS = (NODE_TEMPLATE, PROVISIONER, CONDITIONS, DISRUPTION, TERMINATION, MACHINE)

@@ -18,7 +18,6 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from tests.support.policy.rolling_replacement import due_node
-from unmoor.lifecycle.effects import Create, Observe, Publish
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
@@ -26,7 +25,8 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.modes.observe_mode import ASSUMED_DURATION_S, MAX_ACTIVE_OBSERVED
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Create, Observe, Publish
+from unmoor.steps.verdict import Method
 
 ACTING = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 OBSERVE_ONLY = tuple(

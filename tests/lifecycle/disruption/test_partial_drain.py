@@ -4,6 +4,7 @@ from collections import defaultdict
 
 import pytest
 
+from tests.support.policy.tables import build_drain
 from tests.support.sim.partial_drains import (
     WEB,
     add_three_nodes,
@@ -20,21 +21,22 @@ from tests.support.sim.partial_drains import (
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
 from tests.swarm.chaos import Interceptor
 from unmoor.app.uninstall.findings import Leftovers
+from unmoor.drain import decision
+from unmoor.drain.context import MoveContext
+from unmoor.drain.table import MoveAction
 from unmoor.model import handover, kinds, names
 from unmoor.policy.consolidation.partial_drains import list_movable
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import decision
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
-from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
 from unmoor.sim.apiserver.pod_admission import REFUSE_PODS
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.node.pod_start import START_SECONDS, STUCK
+from unmoor.steps.verdict import Method
 
 
 @pytest.mark.parametrize("launches", [False, True])
@@ -187,9 +189,9 @@ async def test_a_later_scale_up_is_not_blamed_on_a_cancelled_command(cluster):
     await cluster.until(lambda: len(cluster.pods("web")) > len(serving))
     assert not all(pod.is_ready for pod in cluster.pods("web"))
 
-    drain = VoluntaryDrain(cluster.view.node(serving[0].node_name), Method.CONSOLIDATION)
+    drain = build_drain(cluster.view, cluster.view.node(serving[0].node_name), Method.CONSOLIDATION)
     ctx = MoveContext(cluster.view, drain, cluster.env.clock.now())
-    assert decision.decide_before_drain(ctx, serving[0]).action is MoveAction.EVICT
+    assert decision.decide(ctx, serving[0]).action is MoveAction.EVICT
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

@@ -11,7 +11,7 @@ from unmoor.model.disruption import DisruptedNode, Disruption
 from unmoor.model.requirement import Requirement, Requirements
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.types import MAX_COMMAND_NODES, Command
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 CANDIDATES = (DisruptedNode(name="a", uid="uid-node-a"),)
 

@@ -9,11 +9,11 @@ from tests.support.lifecycle.disruption_controller import (
 )
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import AnyEffect, Delete, Patch
+from unmoor.steps.verdict import Reason
 
 BAD = "uid-node-a"
 REFUSED = "the API server rejected a write to the node"

@@ -13,14 +13,14 @@ from tests.support.lifecycle.replacements import (
     verdict_reasons,
 )
 from tests.support.policy.priced_cluster import consolidating_pool, pod
-from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Patch
+from unmoor.steps.verdict import Reason
 
 # User actions
 

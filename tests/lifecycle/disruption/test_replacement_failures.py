@@ -23,14 +23,14 @@ from tests.support.lifecycle.replacements import (
     verdict_reasons,
 )
 from tests.support.policy.priced_cluster import TYPES, consolidating_pool
-from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.policy.provisioning.pending_pods import PendingPods
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Create
+from unmoor.steps.verdict import Reason
 
 
 def test_insufficient_capacity_keeps_node_and_backs_off_one_minute() -> None:

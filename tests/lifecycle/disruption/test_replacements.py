@@ -22,11 +22,11 @@ from tests.support.lifecycle.replacements import (
 )
 from tests.support.policy.priced_cluster import node, pod
 from tests.support.pool_kinds import BOTH_KINDS
-from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Patch
+from unmoor.steps.verdict import Reason
 
 # Successful replacement
 

@@ -17,12 +17,12 @@ from tests.support.sim.partial_drains import add_three_nodes, start_command
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, STANDALONE, with_cluster
 from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.app.observability.log_messages import format_outcome
-from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.policy.commands.replanning import MAX_REPLANS
 from unmoor.runtime.trace import EffectOutcome
+from unmoor.steps.effects import Patch
 
 EVENT = "DeprovisioningReplanned"
 FULL, FREE = "1800m", "100m"

@@ -16,7 +16,6 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from unmoor.lifecycle.disruption import soft_taint
-from unmoor.lifecycle.effects import Patch, RecordRanks
 from unmoor.model.config.settings import Settings
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Object
@@ -24,6 +23,7 @@ from unmoor.model.core.taint import Rank, Taint
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.steps.effects import Patch, RecordRanks
 
 SOFT_TAINT = FakeReconciler("steering", soft_taint.reconcile, lambda _: ["all"])
 SPARE = Taint(key="example.com/spare", effect="PreferNoSchedule")

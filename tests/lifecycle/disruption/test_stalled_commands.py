@@ -12,14 +12,14 @@ from unmoor.analysis import history
 from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.pool_history import PoolHistory
 from unmoor.lifecycle.disruption import controller, record
-from unmoor.lifecycle.effects import Delete
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, StallReason
 from unmoor.model.kinds import DISRUPTIONS, PODS
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.history_text import format_history
 from unmoor.runtime.reconcile import registry
+from unmoor.steps.effects import Delete
+from unmoor.steps.verdict import Method, Reason
 
 WEB = {"app": "web"}
 

@@ -10,11 +10,11 @@ from tests.support.builders import (
     replace_fields,
 )
 from unmoor.lifecycle.disruption import status_checks
-from unmoor.lifecycle.effects import Observe, Patch, Publish
 from unmoor.model import names
 from unmoor.model.moment import rfc3339
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Observe, Patch, Publish
 
 KEY = status_checks.SUBJECT
 MARKED = node(annotations={names.STATUS_CHECK_FAILED: rfc3339(at(-60))})

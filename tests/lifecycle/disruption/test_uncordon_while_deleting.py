@@ -11,12 +11,12 @@ from tests.support.lifecycle.disruption_controller import (
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
 from tests.support.lifecycle.replacements import is_uncordoned
-from unmoor.lifecycle.effects import Delete
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.workload import ReplicaSet, WorkloadSpec
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete
+from unmoor.steps.verdict import Reason
 
 
 def half_deleted() -> FakeEnvironment:

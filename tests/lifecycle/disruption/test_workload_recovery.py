@@ -18,13 +18,13 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
 from tests.support.lifecycle.workload_recovery import recovering_env, web
 from tests.support.policy import priced_cluster
+from unmoor.drain.recovery import workload_recovery
 from unmoor.lifecycle.disruption import record
 from unmoor.model.disruption import DisruptedNode, DisruptionPhase
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.cooldown import find_workload_cooldowns
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 COMMAND = Command(
     method=Method.EMPTINESS, reason="a test", nodes=(DisruptedNode(name="a", uid="uid-node-a"),)

@@ -12,10 +12,10 @@ from tests.support.builders import (
 )
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, GARBAGE_COLLECTION, MACHINE, TERMINATION
-from unmoor.lifecycle.effects import Terminate
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import DecodeFailure
+from unmoor.steps.effects import Terminate
 
 RECONCILERS = (MACHINE, TERMINATION, GARBAGE_COLLECTION, CONDITIONS)
 DECODE_ERROR = DecodeFailure("status.conditions: no such time")

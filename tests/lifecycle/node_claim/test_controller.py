@@ -23,13 +23,13 @@ from tests.support.lifecycle.scenarios import (
     new_node_claim_env,
 )
 from tests.support.pool_kinds import BOTH_KINDS
-from unmoor.lifecycle.effects import Delete, Launch, Observe, Patch, Publish, Terminate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.steps.effects import Delete, Launch, Observe, Patch, Publish, Terminate
 
 CUSTOM_TAINT = Taint(key="example.org/mine", value="1", effect="NoSchedule")
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")

@@ -22,7 +22,6 @@ from tests.support.lifecycle.scenarios import get_node_claim
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.lifecycle.node_claim.disruption_conditions import ConditionResult
-from unmoor.lifecycle.step import Step
 from unmoor.model.karpenter.node_claim import (
     CLAIM_DRIFTED,
     CLAIM_EMPTY,
@@ -30,6 +29,7 @@ from unmoor.model.karpenter.node_claim import (
     CLAIM_INITIALIZED,
     CLAIM_LAUNCHED,
 )
+from unmoor.steps.step import Step
 
 DISRUPTION_CONDITIONS = {CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED}
 

@@ -16,11 +16,11 @@ from tests.support.builders import (
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import GARBAGE_COLLECTION, MACHINE, TERMINATION
 from tests.support.lifecycle.scenarios import get_node, terminated_ids
-from unmoor.lifecycle.effects import AnyEffect, Delete, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Problem, QueryKind
+from unmoor.steps.effects import AnyEffect, Delete, Observe, Terminate
 
 FINALIZER = names.TERMINATION_FINALIZER
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")

@@ -24,7 +24,6 @@ from tests.support.lifecycle.pending_pods import node_pool
 from tests.support.lifecycle.reconcilers import CONDITIONS, NODE_TEMPLATE
 from tests.support.lifecycle.scenarios import get_node_claim
 from tests.support.pool_kinds import BOTH_KINDS, PROVISIONER_ONLY
-from unmoor.lifecycle.effects import Observe
 from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.api import Origin
@@ -35,6 +34,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_LAUNCHED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
+from unmoor.steps.effects import Observe
 
 
 def test_up_to_date_node_claim_has_not_drifted() -> None:

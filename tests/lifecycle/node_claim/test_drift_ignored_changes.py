@@ -22,10 +22,10 @@ from tests.support.lifecycle.drift_condition import (
 from tests.support.lifecycle.node_class import template
 from tests.support.lifecycle.scenarios import get_node, get_node_claim
 from tests.support.pool_kinds import PROVISIONER_ONLY
-from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.node_template import AWSNodeTemplate
+from unmoor.steps.effects import Observe, Patch
 
 # Edits by other controllers
 

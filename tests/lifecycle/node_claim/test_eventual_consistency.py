@@ -16,12 +16,12 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import GARBAGE_COLLECTION, MACHINE, TERMINATION
 from tests.support.lifecycle.scenarios import LAUNCHED, get_node_claim, new_node_claim_env
 from unmoor.lifecycle import instance_status
-from unmoor.lifecycle.effects import Delete, Launch, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+from unmoor.steps.effects import Delete, Launch, Observe, Terminate
 
 RECONCILERS = (MACHINE, TERMINATION, GARBAGE_COLLECTION)
 ID = "sim:///a"

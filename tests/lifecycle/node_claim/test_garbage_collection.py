@@ -26,7 +26,6 @@ from tests.support.lifecycle.reconcilers import (
 )
 from unmoor.analysis.check.runner import run_checks
 from unmoor.lifecycle import gone_nodes
-from unmoor.lifecycle.effects import Delete, Evict, MarkUnavailable, Observe, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease
@@ -35,6 +34,7 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, CLAIM_LAUNCHED
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity
+from unmoor.steps.effects import Delete, Evict, MarkUnavailable, Observe, Patch, Terminate
 
 LAUNCHED = (condition(CLAIM_LAUNCHED),)
 UNKNOWN = {names.NODE_POOL: "unknown"}

@@ -6,12 +6,12 @@ from tests.support import builders
 from tests.support.builders import instance, node_claim
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import MACHINE
-from unmoor.lifecycle.effects import Launch, Patch
 from unmoor.lifecycle.node_claim import launch
 from unmoor.model import names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Launch, Patch
 
 
 @pytest.mark.parametrize(

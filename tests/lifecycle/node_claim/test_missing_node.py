@@ -9,7 +9,6 @@ from tests.support.builders import at, instance, node, node_claim, pod
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, GARBAGE_COLLECTION, MACHINE, TERMINATION
 from tests.support.lifecycle.scenarios import get_node_claim
-from unmoor.lifecycle.effects import Delete, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.config.settings import Settings
@@ -17,6 +16,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure
+from unmoor.steps.effects import Delete, Observe, Terminate
 
 RECONCILERS = (MACHINE, TERMINATION, GARBAGE_COLLECTION, CONDITIONS)
 MINUTE = 60

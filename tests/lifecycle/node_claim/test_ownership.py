@@ -9,10 +9,10 @@ from tests.support.builders import IDENTITY, condition, instance, node, node_cla
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import ALL, NODE_CLAIM
 from tests.support.pool_kinds import BOTH_KINDS
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Publish
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

@@ -7,11 +7,11 @@ from tests.support.builders import instance, node, node_claim, owner, pod
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import ALL, MACHINE, TERMINATION
 from tests.support.lifecycle.scenarios import get_node
-from unmoor.lifecycle.effects import Delete, Evict, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.core.meta import Object, OwnerReference
 from unmoor.model.state.observations import Problem, ProblemKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, Evict, Patch, Terminate
+from unmoor.steps.verdict import Reason
 
 FIRST = owner("NodeClaim", "m-a", "uid-machine-m-a")
 SECOND = owner("NodeClaim", "m-b", "uid-machine-m-b")

@@ -21,7 +21,6 @@ from tests.support.lifecycle.pending_pods import (
 from tests.support.lifecycle.reconcilers import NODE_CLAIM, PROVISIONING
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.lifecycle.effects import Create, Nominate, Observe
 from unmoor.lifecycle.provisioning.controller import MAX_CREATES_PER_STEP, NodeClaimBatch
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import OfferingName
@@ -30,7 +29,8 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy.provisioning.pending_pods import PendingPods
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Create, Nominate, Observe
+from unmoor.steps.verdict import Reason
 
 # Batching
 

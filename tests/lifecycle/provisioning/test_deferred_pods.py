@@ -14,7 +14,6 @@ from tests.support.lifecycle.pending_pods import (
     provisioned_env,
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pod import Pod
@@ -22,6 +21,7 @@ from unmoor.model.core.pod_spec import ClaimSpec
 from unmoor.model.core.storage import PersistentVolumeClaim, StorageClass
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.policy.provisioning.reservations import MAX_DELAY_S, MAX_TERMINATION_DELAY_S
+from unmoor.steps.effects import Create
 
 AFFINITY_POD = pending_pod(spec={"affinity": pod_affinity("db", names.ZONE)})
 RETRY_S = 11

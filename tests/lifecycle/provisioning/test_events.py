@@ -31,7 +31,7 @@ from unmoor.lifecycle.provisioning.events import (
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.policy.provisioning.pending_pods import PendingPods
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.verdict import Reason, Verdict
 
 
 def next_verdicts(env: FakeEnvironment, reason: Reason) -> list[Verdict]:

@@ -17,10 +17,10 @@ from tests.support.lifecycle.pending_pods import (
     unschedulable_pods,
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+from unmoor.steps.effects import Create, Nominate
 
 Hold = Callable[[FakeEnvironment], None]
 UID = node_pool("heavy").uid

@@ -22,11 +22,11 @@ from tests.support.lifecycle.pending_pods import (
     unschedulable_pods,
 )
 from tests.support.lifecycle.reconcilers import MACHINE, PROVISIONING
-from unmoor.lifecycle.effects import AnyEffect, Create, Launch
 from unmoor.lifecycle.provisioning.controller import MAX_CREATES_PER_STEP
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
 from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.steps.effects import AnyEffect, Create, Launch
 
 UNREACHABLE = Taint(key=names.UNREACHABLE, effect="NoSchedule")
 

@@ -17,9 +17,9 @@ from tests.support.lifecycle.pending_pods import (
     provisioned_env,
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Nominate, Publish
 from unmoor.model import names
 from unmoor.model.requirement import IN
+from unmoor.steps.effects import Nominate, Publish
 
 SMALL, BIG = instance_type("small", cpu=4), instance_type("m.large", cpu=4, price=9.0)
 BIG_SELECTOR = {"nodeSelector": {names.INSTANCE_TYPE: "m.large"}}

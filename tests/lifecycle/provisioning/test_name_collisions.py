@@ -11,7 +11,7 @@ from tests.support.lifecycle.pending_pods import (
     provisioned_env,
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Nominate
+from unmoor.steps.effects import Nominate
 
 
 def test_node_claim_is_not_confused_with_same_named_node() -> None:

@@ -21,7 +21,6 @@ from tests.support.lifecycle.pending_pods import (
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
 from tests.support.pool_kinds import BOTH_KINDS
-from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names
 from unmoor.model.core.workload import DaemonSet
@@ -31,6 +30,7 @@ from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import MACHINES
 from unmoor.model.state.snapshot import DecodeFailure, View
+from unmoor.steps.effects import Create
 
 
 def provisioned_node_claim(pod: Any = None, **spec: Any) -> NodeClaim:

@@ -15,7 +15,6 @@ from tests.support.lifecycle.pending_pods import (
 )
 from tests.support.lifecycle.reconcilers import PROVISIONING
 from unmoor.engine import node_classes
-from unmoor.lifecycle.effects import Create, Launch, Observe, Publish
 from unmoor.lifecycle.status import node_pool as status_node_pool
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection, get_selectors
@@ -24,6 +23,7 @@ from unmoor.model.karpenter.node_template import AWSNodeTemplate
 from unmoor.model.kinds import to_core
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Create, Launch, Observe, Publish
 
 SELECTORS = {"subnetSelector": {"a": "b"}, "securityGroupSelector": {"a": "b"}}
 ANY_TYPE = [{"key": names.INSTANCE_TYPE, "operator": "Exists"}]

@@ -6,10 +6,10 @@ from tests.support.builders import at, node, node_claim, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import pending_pod, provisioned_env
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.core.taint import NO_EXECUTE, PREFER_NO_SCHEDULE, Taint
+from unmoor.steps.effects import Publish
 
 AGENT = Taint(key="example.com/agent-not-ready", effect=NO_EXECUTE)
 CLOUD = Taint(key="node.cloudprovider.kubernetes.io/uninitialized", effect="NoSchedule")

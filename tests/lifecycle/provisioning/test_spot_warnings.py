@@ -5,9 +5,9 @@ from msgspec.structs import replace
 from tests.support import builders
 from tests.support.lifecycle.pending_pods import node_pool, pending_pod, provisioned_env
 from tests.support.lifecycle.reconcilers import PROVISIONING
-from unmoor.lifecycle.effects import Nominate
 from unmoor.lifecycle.provisioning.controller import MAX_RETRY_DELAY_S
 from unmoor.model import names
+from unmoor.steps.effects import Nominate
 
 BATCH = replace(builders.REPLICA_SET, name="batch", uid="uid-batch")
 

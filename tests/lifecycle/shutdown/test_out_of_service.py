@@ -11,7 +11,6 @@ from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.lifecycle.lost_node import ON, is_tainted
 from tests.support.lifecycle.out_of_service import RECONCILER, tainted_env
 from tests.support.lifecycle.scenarios import get_node
-from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model import names
@@ -23,7 +22,8 @@ from unmoor.model.fencing import PowerState
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.volumes import AttachableVolume
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Observe, Patch
+from unmoor.steps.verdict import Reason
 
 TERMINATION = FakeReconciler("termination", termination_controller.reconcile, lambda _: ["a"])
 FORCED = FakeReconciler("forced-detach", forced_detach.reconcile, lambda _: ["a"])

@@ -6,13 +6,13 @@ import pytest
 
 from tests.support.builders import REPLICA_SET, at, condition, pod, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
-from unmoor.lifecycle.effects import Delete
 from unmoor.lifecycle.shutdown import pod_cleanup
 from unmoor.model.config.settings import METHODS, Settings
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job, JobSpec, JobStatus, ReplicaSet, WorkloadSpec
 from unmoor.policy.shutdown.status import REJECTED_STATUS_MESSAGE, TERMINATED_MESSAGE
+from unmoor.steps.effects import Delete
 
 RECONCILER = FakeReconciler("shutdown-cleanup", pod_cleanup.reconcile, lambda _: [REPLICA_SET.uid])
 NEW = pod("new", created_at=at(0))

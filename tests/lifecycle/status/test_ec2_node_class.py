@@ -10,11 +10,11 @@ from tests.support.lifecycle.node_class import SELECTION
 from tests.support.lifecycle.reconcilers import NODE_TEMPLATE
 from tests.support.model import v1_manifests
 from unmoor.engine import node_classes
-from unmoor.lifecycle.effects import Patch
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash
+from unmoor.steps.effects import Patch
 
 IDENTITY = replace(builders.IDENTITY, api=KarpenterApi.V1)
 RESOLVED = replace(SELECTION, role_profiles=("shop_123",), default_profile="own")

@@ -9,12 +9,12 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.node_class import SELECTION, get_template, template
 from tests.support.lifecycle.pending_pods import node_pool
 from tests.support.lifecycle.reconcilers import NODE_TEMPLATE
-from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.ec2 import AMI, Subnet
 from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.model.kinds import to_core
+from unmoor.steps.effects import Observe, Patch
 
 PROVISIONER = node_pool("default", providerRef={"name": "default"})
 

@@ -19,10 +19,8 @@ from tests.support.lifecycle.node_pool import make_env
 from tests.support.lifecycle.node_pool_status import active_condition, get_node_pool
 from tests.support.lifecycle.reconcilers import PROVISIONER
 from tests.support.pool_kinds import BOTH_KINDS, PROVISIONER_ONLY
-from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.status import undecodable
 from unmoor.lifecycle.status.node_pool import MAX_CONDITION_ERRORS, MAX_REPORTED_ERRORS
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.meta import Condition, Object
 from unmoor.model.core.node import Node
@@ -32,7 +30,9 @@ from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_pool import with_claim_spec, with_disruption
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Patch
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Reason
 
 HASH = names.NODE_POOL_HASH
 FOREIGN = "2048156721467254012"

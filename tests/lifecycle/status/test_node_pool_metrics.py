@@ -12,9 +12,9 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.node_pool import make_env
 from tests.support.lifecycle.node_pool_status import get_node_pool
 from tests.support.lifecycle.reconcilers import PROVISIONER
-from unmoor.lifecycle.effects import MetricSample
-from unmoor.lifecycle.step import Step
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.steps.effects import MetricSample
+from unmoor.steps.step import Step
 
 
 def limited(**resources: Any) -> NodePool:

@@ -14,13 +14,13 @@ from tests.support.lifecycle.reconcilers import NODE_CLAIM, TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
 from tests.support.lifecycle.termination_controller import evicted, verdict_reasons
 from tests.support.pool_kinds import BOTH_KINDS
-from unmoor.lifecycle.effects import Delete, Observe, Publish, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, Observe, Publish, Terminate
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

@@ -11,9 +11,9 @@ from tests.support.lifecycle.drain import manual_drain, volume_attachment, volum
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.lifecycle.reconcilers import TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
-from unmoor.lifecycle.effects import Evict, Patch, Terminate
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.evictions.eviction_counts import EvictionCounts
 from unmoor.lifecycle.termination import volume_detach
-from unmoor.lifecycle.termination.eviction_counts import EvictionCounts
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
@@ -21,8 +21,8 @@ from unmoor.model.core.meta import ConditionState, Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
 from unmoor.model.kinds import PODS, PVCS, Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.effects import Evict, Patch, Terminate
+from unmoor.steps.verdict import Method, Reason
 
 
 def verdict_reasons(env: FakeEnvironment, reconciler: FakeReconciler) -> set[Reason]:

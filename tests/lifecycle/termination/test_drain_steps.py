@@ -34,22 +34,17 @@ from tests.support.policy.tables import (
     unready,
     waiting_since,
 )
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.evictions import eviction
+from unmoor.drain.surges import dry_runs, surge_patches, undo_steps
 from unmoor.lifecycle.beside import deadline
-from unmoor.lifecycle.effects import Delete, Evict, Patch
-from unmoor.lifecycle.termination import (
-    announcement,
-    drain,
-    eviction,
-    surge,
-    surge_patches,
-    surge_undo,
-)
+from unmoor.lifecycle.termination import announcement, drain
 from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model import names
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Delete, Evict, Patch
+from unmoor.steps.verdict import Method
 
 WEB = replica()
 PAIR = [WEB, replica("web-1"), replica_set(2)]
@@ -528,7 +523,7 @@ OVERDUE = node(annotations=waiting_since(100 * HOUR))
 def test_the_dry_runs_of_a_surge(objects, options, expected):
     view, since = build_view([WEB, objects], options), moment(-options.get("since_s", 60)).mono
 
-    step = surge.dry_run(view, [view.node("a")], Method.DRIFT, since, moment())
+    step = dry_runs.dry_run(view, [view.node("a")], Method.DRIFT, since, moment())
 
     assert (step and (len(summarize(step)), [*step.verdicts])) == expected
 
@@ -552,7 +547,7 @@ def test_the_dry_run_of_a_restore_leaves_the_pod_without_a_controller():
     """A ReplicaSet adopts only a pod that has no controller."""
     view = build_view([WEB, ASKED])
 
-    step = surge.dry_run(view, [view.node("a")], Method.DRIFT, moment(-60).mono, moment())
+    step = dry_runs.dry_run(view, [view.node("a")], Method.DRIFT, moment(-60).mono, moment())
 
     assert list_owners(step.effects[-1]) == [("Deployment", None)]
 
@@ -673,7 +668,7 @@ def test_the_undo_of_a_surge(objects, options, expected):
     view = build_view([deployment(), objects], options)
     flags = {name: value for name, value in options.items() if name != "seen"}
 
-    step = surge_undo.undo_abandoned(view, view.node("a"), moment(), **flags)
+    step = undo_steps.undo_abandoned(view, view.node("a"), moment(), **flags)
 
     assert (summarize(step), [*step.verdicts]) == expected
 

@@ -4,12 +4,12 @@ from tests.support.builders import at, pdb, pod
 from tests.support.lifecycle.reconcilers import TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
 from tests.support.lifecycle.termination_controller import evicted, verdict_reasons
-from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.state.observations import Problem, ProblemKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, Evict
+from unmoor.steps.verdict import Reason
 
 
 def test_grace_period_is_shortened_to_deadline() -> None:

@@ -9,14 +9,14 @@ from tests.support.builders import at, instance, node, node_claim, pod
 from tests.support.lifecycle import lost_node
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import GARBAGE_COLLECTION, MACHINE, TERMINATION
-from unmoor.lifecycle.effects import Delete, Evict, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease, LeaseSpec
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.fencing import PowerState
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, Evict, Terminate
+from unmoor.steps.verdict import Reason
 
 HEARTBEAT_TIMEOUT_S = 120.0
 

@@ -1,10 +1,10 @@
 """A clock that is ahead does not shorten the deadline of a node that was drained before."""
 
 from tests.support.builders import at, make_view, moment, node, pod
+from unmoor.drain.deadlines.drain_deadline import get_deadline
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model.core.meta import with_meta
-from unmoor.policy.drain.drain import get_deadline
 
 
 def test_the_minimum_of_a_deadline_counts_from_the_deletion():

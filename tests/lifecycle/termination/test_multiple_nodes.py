@@ -5,7 +5,7 @@ import pytest
 from tests.support.builders import NOW, instance, node, node_claim, pod
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, GARBAGE_COLLECTION, MACHINE, TERMINATION
-from unmoor.lifecycle.effects import Terminate
+from unmoor.steps.effects import Terminate
 
 RECONCILERS = (MACHINE, TERMINATION, GARBAGE_COLLECTION, CONDITIONS)
 PROVIDER_ID = "sim:///a"

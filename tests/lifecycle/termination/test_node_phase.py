@@ -20,14 +20,14 @@ from tests.support.policy.tables import (
     terminating,
     volume_claim,
 )
-from unmoor.lifecycle.effects import Delete, Patch
+from unmoor.drain.evictions.eviction import Memory
 from unmoor.lifecycle.termination import controller, node_phase, volume_detach
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.core import taint
 from unmoor.model.moment import HOUR
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+from unmoor.steps.effects import Delete, Patch
 
 INSTANCE = node().provider_id
 CORDONED = {

@@ -10,9 +10,12 @@ from tests.support import builders
 from tests.support.builders import at, moment, node, node_claim, owner, pod
 from tests.support.policy import priced_cluster
 from unmoor.analysis.diagnosis.eviction import build_drain_section
-from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
+from unmoor.drain import decision
+from unmoor.drain.evictions import eviction
+from unmoor.drain.facts import last_replica
+from unmoor.drain.table import MoveAction
 from unmoor.lifecycle.interruption import controller as interruption
-from unmoor.lifecycle.termination import controller, drain, drain_phase, eviction
+from unmoor.lifecycle.termination import controller, drain, drain_phase
 from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.lifecycle.termination.drain_phase import Drained, Evicting
 from unmoor.model import names
@@ -26,9 +29,8 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import held_drains
-from unmoor.policy.pod_moves import decision, last_replica
-from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.rescheduling.eviction_order import build_eviction_waves
+from unmoor.steps.effects import Acknowledge, Evict, Observe, Patch, Publish
 
 EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
 PAIR = (pod("web-1", on="a"), pod("web-2", on="b"))

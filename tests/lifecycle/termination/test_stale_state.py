@@ -7,10 +7,10 @@ from tests.support.builders import at, instance, node, node_claim, pdb, pod
 from tests.support.lifecycle.reconcilers import TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env, get_node, terminated_ids
 from tests.support.lifecycle.stale_state import deleted_pods
-from unmoor.lifecycle.effects import Evict
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import PODS
+from unmoor.steps.effects import Evict
 
 
 def test_recreated_node_does_not_inherit_drain_state() -> None:

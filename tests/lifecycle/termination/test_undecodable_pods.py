@@ -16,13 +16,13 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, DISRUPTION, TERMINATION
 from tests.support.lifecycle.scenarios import deleted_node_env
 from tests.support.lifecycle.termination_controller import evicted
-from unmoor.lifecycle.effects import Delete, Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import DecodeFailure
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.effects import Delete, Terminate
+from unmoor.steps.verdict import Method, Reason
 
 KEY = ("shop", "odd-1")
 PROBLEM = 'Expected `int`, got `str` - at `$.spec.priority`, where "high" stands'

@@ -21,7 +21,7 @@ from unmoor.policy.consolidation.method import should_disrupt
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import try_removal
 from unmoor.policy.selection.eligibility import scan_pass
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 POOL = with_budgets(consolidating_pool(), "100%")
 HALF, WHOLE = (

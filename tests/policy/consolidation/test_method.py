@@ -34,7 +34,7 @@ from unmoor.policy.consolidation import karpenter_rules, validation, verdicts
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 

@@ -23,7 +23,7 @@ from unmoor.model.core.meta import ObjectMeta, with_meta
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 POOL = consolidating_pool()
 RANKED = Settings(soft_taints=True)

@@ -8,6 +8,7 @@ from tests.support.builders import moment, owner, pdb
 from tests.support.engine.states import instance_type
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node
 from tests.support.policy.ready_pods import patch, ready
+from unmoor.drain.facts.movable_pods import find_obstacle
 from unmoor.engine.results import NewNodeClaim
 from unmoor.lifecycle.disruption.cleanup import find_prunable
 from unmoor.lifecycle.disruption.record import build_create_effect
@@ -24,11 +25,10 @@ from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.cost.balanced import check_balance
 from unmoor.policy.cost.horizon import MAX_H, MIN_H
 from unmoor.policy.cost.objective import Objective
-from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection.availability import Availability, get_worth_factor
 from unmoor.policy.types import Candidate, Command
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 ON = Settings()
 FOUR = instance_type("four", cpu=4, memory_gib=16, pods=100, price=0.4)

@@ -31,7 +31,7 @@ from unmoor.policy.consolidation import method
 from unmoor.policy.cost import objective
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

@@ -25,7 +25,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.kinds import to_core
 from unmoor.policy.drift import rollout
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 READY = {"status__conditions": (condition("Ready", "True"),)}
 

@@ -25,7 +25,7 @@ from unmoor.policy.consolidation.search import Search
 from unmoor.policy.consolidation.trial_history import TrialHistory
 from unmoor.policy.consolidation.trials import suggest
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 ON = Settings(eviction_cost_s=60)
 TWO, FOUR = (

@@ -20,15 +20,15 @@ from tests.support.policy.priced_cluster import (
     replacement_types,
 )
 from tests.support.pool_kinds import BOTH_KINDS
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS, Settings
 from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.method import should_disrupt
 from unmoor.policy.cost import cost
-from unmoor.policy.drain import drain
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 
@@ -205,6 +205,6 @@ def test_single_replica_with_min_available_blocks_node() -> None:
         Reason.PDB_BLOCKED,
         "pdb shop/web prevents pod evictions",
     )
-    message = drain.describe_pdb_block(View(), pod("web-1", "a"), (only,))
+    message = pdb_checks.describe_pdb_block(View(), pod("web-1", "a"), (only,))
     assert "0 disruptions allowed (1 of 1 pods healthy, 1 needed)" in message
     assert "add ready pods or relax the PDB" in message

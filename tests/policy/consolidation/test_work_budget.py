@@ -17,7 +17,7 @@ from unmoor.policy.consolidation.node_sets import MIN_WAVE_LIMIT
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.context.work import WorkBudget
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

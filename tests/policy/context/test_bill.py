@@ -22,7 +22,7 @@ from unmoor.model.disruption import DisruptedNode, DisruptionPhase
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.policy.consolidation.method import propose
 from unmoor.policy.context.bill import describe_ignored, list_charges, read_bill
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 PLAN = "compute,,,,10,30%,"
 ANY_CAPACITY = NodeSelectorRequirement(names.CAPACITY_TYPE, "In", (names.ON_DEMAND, names.SPOT))

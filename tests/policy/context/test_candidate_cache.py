@@ -9,15 +9,15 @@ from tests.support import builders
 from tests.support.builders import IDENTITY, moment, pdb, replace_fields
 from tests.support.policy import priced_cluster
 from tests.support.policy.priced_cluster import consolidating_pool
+from unmoor.drain import pods
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
-from unmoor.policy import pods
 from unmoor.policy.consolidation.method import should_disrupt
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Method
 from unmoor.runtime.cache.store import Store
+from unmoor.steps.verdict import Method
 
 NODES = "abcdef"
 NAMESPACES = ("red", "blue")

@@ -21,7 +21,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, ReplacementSpec, Stall, StallReason
 from unmoor.policy.context import concurrency
 from unmoor.policy.methods import drift, registry
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from tests.support.builders import at, disruption, pdb, replace_fields
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.label_selector import LabelSelector
@@ -16,7 +17,6 @@ from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.types import Candidate
 
 POOL = consolidating_pool()

@@ -22,7 +22,7 @@ from unmoor.policy.consolidation.karpenter_rules import try_scored_removal
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.balanced import BalanceWeight, compute_balance_score
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 ON = Settings(balanced_factor=2.0)
 POOL = BalanceWeight(58.08, 90.0)

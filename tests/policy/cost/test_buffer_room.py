@@ -21,10 +21,10 @@ from unmoor.analysis.plan.planner import PlanScope
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.policy.provisioning.buffers import MAX_PODS_PER_BUFFER, read_buffers
-from unmoor.policy.verdict import Reason
 from unmoor.reports.dump.writer import build_anonymizer, encode_dump
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.loader import assemble
+from unmoor.steps.verdict import Reason
 
 POLICIES = ["WhenEmpty", "WhenEmptyOrUnderutilized"]
 WEB = {"apiGroup": "apps", "kind": "Deployment", "name": "web"}

@@ -22,7 +22,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import ActualCosts, DisruptionPhase, MovedOwner
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 pytestmark = PROVISIONER_ONLY  # Only Provisioners have these cooldowns by default.
 

@@ -17,7 +17,7 @@ from unmoor.policy.cost.cost import (
 )
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 def pod_cost(deletion_cost: str | None = None, priority: int | None = None) -> float:

@@ -16,7 +16,7 @@ from tests.support.policy.priced_cluster import (
 from tests.support.policy.rolling_replacement import EACH_METHOD, EXPIRING_POOL, due_node
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 def command_saving(*objects: Any, **overrides: Any) -> float | None:

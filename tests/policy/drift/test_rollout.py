@@ -33,7 +33,7 @@ from unmoor.policy.drift import rollout
 from unmoor.policy.drift.rollout import Stage
 from unmoor.policy.drift.rollout_health import UNTESTED
 from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 ON = Settings(drift_canary=True, disruption_history_limit=0, workload_move_cooldown_s=0)
 POOL = consolidating_pool()

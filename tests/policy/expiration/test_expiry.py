@@ -35,8 +35,8 @@ from unmoor.policy.expiration import expiry
 from unmoor.policy.expiration.conditions import with_derived_conditions
 from unmoor.policy.holds import held_drains
 from unmoor.policy.methods import expiration
-from unmoor.policy.verdict import Method
 from unmoor.reports.dump.anonymize import Pseudonyms
+from unmoor.steps.verdict import Method
 
 DAY_S = 24 * 3600
 JITTER, _ = settings.read(JITTER_VALUES["settings"])

@@ -13,9 +13,9 @@ from tests.support.policy.tables import (
     replica,
     stateful_set,
 )
+from unmoor.drain.clients.waits import Wait
 from unmoor.model import names
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
-from unmoor.policy.drain.waits import Wait
 from unmoor.policy.forecast import ending_waits
 
 PENDING = {"is_ready": False, "since_s": 5 * MINUTE}

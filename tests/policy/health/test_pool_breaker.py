@@ -10,7 +10,7 @@ from unmoor.lifecycle.disruption import controller
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason, NodeExclusion, ReplacementSpec
 from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 

@@ -24,8 +24,8 @@ from unmoor.policy.health.zone_outage import find_outages
 from unmoor.policy.holds import outages
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.shutdown.status import NOT_READY_MESSAGE
-from unmoor.policy.verdict import Method
 from unmoor.sim.apiserver.json_patch import merge
+from unmoor.steps.verdict import Method
 
 DOWN, OTHER = "eu-west-1a", "eu-west-1b"
 MOMENT = Moment(datetime.fromisoformat(NOW), 0.0)

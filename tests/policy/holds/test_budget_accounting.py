@@ -26,7 +26,7 @@ from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext, Stage
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

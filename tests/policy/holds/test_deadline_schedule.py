@@ -17,13 +17,15 @@ from tests.support.policy.tables import (
     stateful_set,
     volume_claim,
 )
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.pdbs import pdb_bypass
 from unmoor.model import names
 from unmoor.model.core.storage import PersistentVolume
 from unmoor.model.disruption import DisruptionPhase, Health, HealthResult
 from unmoor.model.karpenter.node_pool import Budget
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
+from unmoor.policy import max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait, pdb_bypass, rollout_deadline
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_schedule, table
 from unmoor.policy.holds.find import find_holds
@@ -31,7 +33,7 @@ from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import deadlines
 from unmoor.policy.schedules import annotation_errors
 from unmoor.policy.schedules.rounds import LAUNCH_S
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 NO_CANARY = {"unmoor.driftCanary": "false"}
 ENFORCED = {names.ENFORCED_DEADLINE: rfc3339(at(4 * HOUR))}

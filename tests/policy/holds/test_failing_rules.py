@@ -8,7 +8,7 @@ from tests.support.policy.rollout_controls import command
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.core.meta import with_meta
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def plant_bug(cluster, name, annotation):

@@ -63,7 +63,7 @@ from unmoor.policy.holds import budget_accounting
 from unmoor.policy.holds import table as rules
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext, Stage
-from unmoor.policy.verdict import Ends, Method, Scope
+from unmoor.steps.verdict import Ends, Method, Scope
 
 WEB = replica()
 SOON, AT_TIME, WITH_CAUSE, BY_USER = Ends.SOON, Ends.AT_TIME, Ends.WITH_CAUSE, Ends.BY_USER

@@ -23,7 +23,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS,
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import emptiness
 from unmoor.policy.types import MAX_COMMAND_NODES, Proposal
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 pytestmark = BOTH_KINDS
 

@@ -19,7 +19,7 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.moment import rfc3339
 from unmoor.policy.methods import last_search
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 FULL = (
     *node("a", SMALL),

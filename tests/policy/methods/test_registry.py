@@ -16,7 +16,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 pytestmark = BOTH_KINDS
 

@@ -35,8 +35,8 @@ from unmoor.policy.backoffs import REPAIR_HALT_S
 from unmoor.policy.methods import registry, repair, waiting
 from unmoor.policy.repair.node_health import parse_rules
 from unmoor.policy.schedules.annotation_errors import validate_annotations
-from unmoor.policy.verdict import Reason
 from unmoor.reports.dump.anonymize import _anonymize_repair_rules
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

@@ -13,4 +13,4 @@ def test_only_the_mode_reads_whether_karpenter_runs_the_cluster():
 
     readers = [str(file.relative_to(SOURCE)) for file in files if "is_beside" in file.read_text()]
 
-    assert readers == ["policy/modes/modes.py"]
+    assert readers == ["model/state/modes.py"]

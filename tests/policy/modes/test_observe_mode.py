@@ -16,7 +16,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.modes import observe_mode
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 OBSERVER = msgspec.structs.replace(IDENTITY, is_observing=True)
 

@@ -7,8 +7,8 @@ from tests.support.pool_kinds import to_v1alpha5
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.state import managed_by, ownership
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.policy.modes import managed_by, ownership
 
 
 @pytest.mark.parametrize(

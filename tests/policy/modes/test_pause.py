@@ -6,9 +6,9 @@ from tests.support.builders import at, moment
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.state import pause
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.modes import pause
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 SOON = "2024-05-01T12:01:00Z"
 INVALID_TIME = (

@@ -13,7 +13,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import emptiness
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from tests.support.builders import make_view, moment, node, node_claim
 from tests.support.lifecycle.pending_pods import pending_pod
 from unmoor.model import names
 from unmoor.policy.provisioning import pending_pods
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 DELETED_NODE = node(deleted_at=builders.NOW)
 OPTS_OUT = {"key": names.NODE_POOL, "operator": "DoesNotExist"}

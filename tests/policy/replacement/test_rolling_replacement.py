@@ -28,7 +28,7 @@ from unmoor.policy.command_reasons import format_reason
 from unmoor.policy.methods import expiration
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.types import MAX_COMMAND_NODES
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 

@@ -8,7 +8,7 @@ from tests.support.pool_kinds import BOTH_KINDS
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 pytestmark = BOTH_KINDS
 

@@ -31,7 +31,7 @@ from unmoor.policy.drift.rollout import Stage, get_revision
 from unmoor.policy.methods import drift
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection.eligibility import scan_pass
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 SETTINGS = Settings(drift_enabled=True, drift_canary=False)
 PLAIN = [("default", "large", [ON_DEMAND])]

@@ -16,7 +16,7 @@ from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.policy.commands.validation import validate_command
 from unmoor.policy.methods import registry
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 POOL = consolidating_pool()
 SETTINGS = Settings(drift_enabled=True, drift_canary=False, repack=False)

@@ -15,9 +15,9 @@ from tests.support.policy.tables import (
     row,
     table,
 )
+from unmoor.drain.evictions.drain_plan import DrainPlan
 from unmoor.model import names
 from unmoor.model.disruption import EvictionPriority
-from unmoor.policy.drain.drain import DrainPlan
 from unmoor.policy.rescheduling.eviction_order import apply_eviction_order
 
 ONE_AT_A_TIME = {"rollingUpdate": {"maxUnavailable": 1, "maxSurge": 0}}

@@ -9,8 +9,9 @@ from tests.support.builders import at, moment
 from tests.support.policy.eviction_order import TIMEOUT_S, command
 from tests.support.policy.priced_cluster import LARGE, node, pod
 from unmoor.analysis.diagnosis import eviction
+from unmoor.drain.evictions.drain_plan import DrainPlan
+from unmoor.drain.evictions.events import remaining_pod_verdicts
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.termination.events import remaining_pod_verdicts
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import Object, ObjectMeta
@@ -22,12 +23,11 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain.drain import DrainPlan
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.rescheduling.eviction_order import MAX_SEQUENTIAL_NODES
 from unmoor.policy.rescheduling.remaining_pods import get_pod_size
-from unmoor.policy.verdict import Method
 from unmoor.runtime.reconcile.registry import map_pod_to_later_nodes
+from unmoor.steps.verdict import Method
 
 BIG = pod("big-1", "a", cpu="4")
 SMALL = pod("small-1", "b", cpu="100m")

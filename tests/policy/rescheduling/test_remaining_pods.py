@@ -11,13 +11,13 @@ from tests.support import builders
 from tests.support.builders import at, moment
 from tests.support.policy.priced_cluster import LARGE, node, pod
 from unmoor.analysis.plan.projection import Projection
+from unmoor.drain.evictions.drain_plan import DrainPlan
 from unmoor.lifecycle import conditions
 from unmoor.model import kinds
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, EvictionPriority, MovedOwner
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import DrainPlan
 from unmoor.policy.rescheduling.eviction_order import apply_eviction_order
 
 SIZES = ("4", "2", "1", "100m")

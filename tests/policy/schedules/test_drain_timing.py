@@ -27,14 +27,14 @@ from unmoor.model import names
 from unmoor.model.core.meta import with_annotations
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, Stall, StallReason
 from unmoor.model.moment import HOUR, rfc3339
+from unmoor.policy import max_wait
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.node_sets import filter_within_budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait
 from unmoor.policy.methods import drift, registry
 from unmoor.policy.schedules import annotation_errors, domains, drain_timing, pace, windows
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 HOURLY = {names.PACE: "1h"}
 PROTECTED = {names.DO_NOT_DISRUPT: "true"}

@@ -20,8 +20,8 @@ from unmoor.model.karpenter.node_pool import Budget, with_disruption
 from unmoor.model.moment import rfc3339
 from unmoor.policy.methods import registry
 from unmoor.policy.schedules import allowed_times, windows
-from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.reports import format_explanation
+from unmoor.steps.verdict import Method, Reason
 
 pytestmark = BOTH_KINDS
 

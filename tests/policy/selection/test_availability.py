@@ -24,7 +24,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.policy.commands.validation import validate_command
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 POOL = with_budgets(consolidating_pool(), "100%")
 SETTINGS = Settings(drift_enabled=True, drift_canary=False, eviction_cost_s=0.0)

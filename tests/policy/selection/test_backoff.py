@@ -29,7 +29,7 @@ from unmoor.model.disruption import (
 from unmoor.policy.context import unschedulable_pods
 from unmoor.policy.methods import registry
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 pytestmark = BOTH_KINDS
 

@@ -33,7 +33,7 @@ from unmoor.policy.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 pytestmark = BOTH_KINDS
 

@@ -21,7 +21,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.taint import LESS_PREFERRED, SOFT_TAINT, WAITING, Taint
 from unmoor.policy.drift.rollout import Rollout, Stage
 from unmoor.policy.soft_taints.ranks import add_waves, rank_nodes
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 RANKED = Settings(soft_taints=True)
 

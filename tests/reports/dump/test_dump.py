@@ -35,7 +35,7 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.policy.drift.static import diff_template
 from unmoor.policy.health import alerts
-from unmoor.policy.modes.modes import uses_soft_taints
+from unmoor.policy.modes.soft_taint_choice import uses_soft_taints
 from unmoor.policy.provisioning import offerings
 from unmoor.reports.dump import verify
 from unmoor.runtime.operator import WATCHED_KINDS, OperatorOptions

@@ -20,10 +20,10 @@ from unmoor.analysis.plan.schema import (
     PlanTotals,
     RiskKind,
 )
-from unmoor.policy.verdict import Reason
 from unmoor.reports.render import page, plan_summary, plan_text, plan_wording
 from unmoor.reports.render.plan_comparison import ComparedOutcomes
 from unmoor.reports.render.plan_markdown import quote, render_markdown
+from unmoor.steps.verdict import Reason
 
 
 def render_text(plan: PlanDocument, *, is_verbose: bool = False, encoding: str = "utf-8") -> str:

@@ -15,20 +15,13 @@ from tests.support.runtime.scripted_api import (
     api_error,
 )
 from unmoor.kube.errors import error_from_response
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    Create,
-    Delete,
-    Evict,
-    Observe,
-    Patch,
-)
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import CloudError, PortError, Unreachable
 from unmoor.sim.virtual_time import run
+from unmoor.steps.effects import AnyEffect, Create, Delete, Evict, Observe, Patch
 
 # Error translation
 

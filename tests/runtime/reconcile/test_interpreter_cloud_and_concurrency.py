@@ -12,14 +12,6 @@ from tests.support.runtime.interpreter_harness import (
     cordon,
 )
 from tests.support.runtime.scripted_api import SlowRequest, advance_time, api_error
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    Launch,
-    Observe,
-    Patch,
-    Publish,
-    Terminate,
-)
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.kinds import MACHINES, object_ref
@@ -29,6 +21,7 @@ from unmoor.runtime.ports import CloudError, PortError, Unreachable
 from unmoor.runtime.reconcile.interpreter import MAX_CONCURRENT_CLOUD_CALLS, MAX_CONCURRENT_REQUESTS
 from unmoor.runtime.trace import EffectOutcome
 from unmoor.sim.virtual_time import EPOCH, run
+from unmoor.steps.effects import AnyEffect, Launch, Observe, Patch, Publish, Terminate
 
 # Cloud
 

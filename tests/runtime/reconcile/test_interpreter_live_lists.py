@@ -2,9 +2,9 @@
 
 from tests.support.runtime.interpreter_harness import InterpreterHarness
 from tests.support.runtime.scripted_api import SlowRequest, api_error
-from unmoor.lifecycle.effects import Observe
 from unmoor.model.kinds import NODES
 from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.steps.effects import Observe
 
 
 def observe_pods() -> Observe:

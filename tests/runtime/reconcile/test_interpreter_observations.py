@@ -1,11 +1,11 @@
 """Observations of instance types, unavailable offerings and nominations."""
 
 from tests.support.runtime.interpreter_harness import REQUEST, InterpreterHarness, ScriptedCloud
-from unmoor.lifecycle.effects import Launch, MarkUnavailable, Nominate, Observe
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.runtime.ports import CloudError
+from unmoor.steps.effects import Launch, MarkUnavailable, Nominate, Observe
 
 
 def test_instance_types_are_queried_from_the_cloud() -> None:

@@ -4,10 +4,10 @@ import pytest
 
 from tests.support.runtime.interpreter_harness import InterpreterHarness, cordon
 from tests.support.runtime.scripted_api import Fault, api_error
-from unmoor.lifecycle.effects import Create, Evict
 from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
 from unmoor.model.state.observations import QueryKind
 from unmoor.runtime.ports import Unreachable
+from unmoor.steps.effects import Create, Evict
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,10 @@ import pytest
 
 from tests.support.runtime.interpreter_harness import InterpreterHarness, cordon
 from tests.support.runtime.scripted_api import api_error
-from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Evict
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.observations import ProblemKind
 from unmoor.runtime.ports import Unreachable
+from unmoor.steps.effects import AnyEffect, Create, Delete, Evict
 
 
 @pytest.mark.parametrize(

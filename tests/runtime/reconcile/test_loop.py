@@ -15,8 +15,6 @@ from tests.support.runtime.loop_harness import (
     pod_nodes,
 )
 from tests.support.runtime.scripted_api import SlowRequest, advance_time
-from unmoor.lifecycle.effects import Observe, Patch
-from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind, QueryKind
@@ -29,6 +27,8 @@ from unmoor.runtime.reconcile.loop import (
 )
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY, ExecutionMode, WatchSpec, new_or_old
 from unmoor.runtime.reconcile.workqueue import MAX_RUNS_PER_WINDOW
+from unmoor.steps.effects import Observe, Patch
+from unmoor.steps.step import Step
 
 # Triggers
 

@@ -7,8 +7,6 @@ import pytest
 
 from tests.support.runtime.loop_harness import ON_NODES, LoopHarness, label_patch, noop_step
 from tests.support.runtime.scripted_api import LostResponse, SlowRequest, advance_time, api_error
-from unmoor.lifecycle.effects import AnyEffect, Create, Observe, Publish, Terminate
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
@@ -18,6 +16,8 @@ from unmoor.runtime.reconcile.loop import MAX_MEMORIES, NOT_LEADING_POLL_S, Inli
 from unmoor.runtime.reconcile.reconciler import ExecutionMode, Key, WatchSpec
 from unmoor.runtime.reconcile.workqueue import MAX_BACKOFF_S
 from unmoor.runtime.trace import StepRecord
+from unmoor.steps.effects import AnyEffect, Create, Observe, Publish, Terminate
+from unmoor.steps.step import Step
 
 # Failures and observations
 

@@ -7,11 +7,11 @@ import msgspec
 
 from tests.support.real_time import TIMEOUT_S
 from tests.support.runtime.loop_harness import NullRecorder
-from unmoor.lifecycle.step import Step
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.steps.step import Step
 
 
 async def test_provisioning_and_commands_run_while_a_search_does():

@@ -14,7 +14,6 @@ from tests.support.runtime.api_node import CONFIG, SETTLED_S, booted, marks_on, 
 from tests.support.scenarios import virtual_cluster
 from tests.support.sim.cluster import Cluster
 from tests.support.virtual_time import in_virtual_time
-from unmoor.lifecycle import effects
 from unmoor.lifecycle.shutdown import node_patches
 from unmoor.lifecycle.shutdown.pod_deletion import MAX_CONCURRENT_PODS
 from unmoor.model import names
@@ -25,6 +24,7 @@ from unmoor.policy.shutdown.config import Bucket, Config
 from unmoor.runtime.ports import ApiError, Unreachable
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.faults.injectors import ApiFaults, FaultyApi
+from unmoor.steps import effects
 
 NODE = NODES.ref("a")
 ALL_MARKS = {"cordon", "claim", "taint", "condition"}

@@ -17,17 +17,15 @@ from tests.support.builders import node_manifest
 from tests.support.sim.cluster import TYPES_BY_NAME, workload
 from tests.support.sim.storage import FOREVER_S
 from tests.support.virtual_time import wait_in_any_time
+from unmoor.drain.surges import surge_patches
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.lifecycle.effects import Patch
-from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 from unmoor.sim import virtual_time
@@ -44,6 +42,8 @@ from unmoor.sim.controllers.pod_gc import PodGCController
 from unmoor.sim.controllers.scheduler import SimScheduler
 from unmoor.sim.controllers.statefulset import StatefulSetController
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, RUN_SECONDS, HollowKubelets, KubeletDelays
+from unmoor.steps.effects import Patch
+from unmoor.steps.verdict import Method
 
 QUICK = KubeletDelays(start_s=(0.1, 0.2), stop_s=(0.1, 0.2), lease_every_s=1.0)
 GRACE_S = 8.0

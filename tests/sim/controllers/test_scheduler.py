@@ -1,8 +1,8 @@
 from tests.support.sim.cluster import Cluster
 from tests.support.virtual_time import in_virtual_time
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.kinds import NODES, PODS
 from unmoor.sim.controllers.scheduler import SimScheduler
+from unmoor.steps.effects import Publish
 
 
 def bound_node(cluster: Cluster, name: str) -> str:

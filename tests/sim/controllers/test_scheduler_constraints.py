@@ -11,7 +11,6 @@ from unmoor.engine.kube_scheduler import schedule_one
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.score import ScorePlugin
 from unmoor.engine.pods.pod_info import build_required_pod_info
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES, PODS, PVCS, REPLICA_SETS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.names import HOSTNAME, ZONE
@@ -19,6 +18,7 @@ from unmoor.runtime.ports import ApiError
 from unmoor.sim.controllers.deployment import ReplicaSetController
 from unmoor.sim.controllers.scheduler import SimScheduler
 from unmoor.sim.controllers.volume_provisioner import VolumeProvisioner
+from unmoor.steps.effects import Publish
 
 WEB = {"matchLabels": {"app": "web"}}
 DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]

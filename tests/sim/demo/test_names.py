@@ -6,11 +6,11 @@ import pytest
 
 from tests.support.sim.demo import SHOP
 from unmoor.app.observability import log_messages
-from unmoor.lifecycle.effects import Publish
 from unmoor.sim import virtual_time
 from unmoor.sim.demo.runner import Demo
 from unmoor.sim.manifests.reader import ManifestReport, read_manifests
 from unmoor.snapshot.pricing import load_catalog
+from unmoor.steps.effects import Publish
 
 OLD_NAMES = re.compile(r"machine|provisioner|node ?template|ttlSeconds|providerRef", re.IGNORECASE)
 

@@ -17,9 +17,7 @@ from tests.support.builders import (
 )
 from tests.support.lifecycle import lost_node
 from tests.support.lifecycle.out_of_service import tainted_env
-from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
@@ -30,9 +28,11 @@ from unmoor.model.karpenter.node_claim import (
     NodeClaim,
 )
 from unmoor.model.kinds import MACHINES, PODS
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 from unmoor.sim.demo.timeline import MAX_REMOVED_NODES, REPEAT_INTERVAL_S, Timeline, TimelineEntry
+from unmoor.steps.effects import Create, Nominate
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def test_repeated_crash_is_reported_once_and_counted() -> None:

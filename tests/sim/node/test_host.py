@@ -12,7 +12,6 @@ from tests.support.sim.cluster import Cluster, workload
 from tests.support.sim.kubelet import kubelets
 from tests.support.sim.storage import add_volume
 from tests.support.virtual_time import in_virtual_time
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.core.meta import find_condition
@@ -22,6 +21,7 @@ from unmoor.sim.components import all_components
 from unmoor.sim.node.host import ACTIONS, KUBELET_CONFIG, SHUTDOWN, unmoor_agent
 from unmoor.sim.node.instances import InstanceController
 from unmoor.sim.node.kubelet import STOP_SECONDS
+from unmoor.steps.effects import Publish
 
 SHUTTING_DOWN = ("False", "KubeletNotReady", "node is shutting down")
 CRITICAL = "system-node-critical"

@@ -4,8 +4,8 @@ import pytest
 
 from tests.support.app import kubectl_dumps, v1_dumps
 from tests.support.app.node_group_dumps import load_snapshot, make_object, node, pod, protected_node
+from unmoor.drain.facts.last_replica import get_protected_workload
 from unmoor.model import kinds
-from unmoor.policy.pod_moves.last_replica import get_protected_workload
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.run import ReplayScenario, replay
 from unmoor.sim.replay.world import Restored

@@ -17,6 +17,7 @@ from tests.support.app.kubectl_dumps import (
     pool,
     propose,
 )
+from unmoor.drain.deadlines import drain_deadline
 from unmoor.engine import node_classes
 from unmoor.errors import Failure
 from unmoor.lifecycle.node_claim import disruption_conditions
@@ -26,7 +27,6 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.moment import Moment
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache
-from unmoor.policy.drain import drain
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.runtime.operator import OperatorOptions as RunOptions
 from unmoor.sim import virtual_time
@@ -160,7 +160,7 @@ def test_node_disrupted_by_karpenter_consumes_budget() -> None:
 def test_termination_grace_period_is_the_drain_deadline() -> None:
     snapshot = load_snapshot(pool(), *node_with_claim("a", terminationGracePeriod="5m"))
     (only,) = snapshot.store.sorted(kinds.NODES)
-    assert drain.get_allowed_duration_s(snapshot.store, only, snapshot.moment) == 300
+    assert drain_deadline.get_allowed_duration_s(snapshot.store, only, snapshot.moment) == 300
 
 
 def test_v1_requirements_narrow_the_replacement() -> None:

@@ -5,9 +5,9 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
-from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.runtime.trace import EffectOutcome, StepRecord
+from unmoor.steps.step import Step
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -13,9 +13,9 @@ from tests.support.chaos.client import (
     list_server_versions,
 )
 from tests.support.chaos.faults import Fault, RandomFaults, SingleFault
-from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.model.kinds import CONFIG_MAPS, NODES, PODS
 from unmoor.runtime.ports import Api
+from unmoor.steps.effects import Delete, Evict
 
 ROUNDS = 2
 MAX_FAULTS_PER_ROUND = 10

@@ -10,13 +10,13 @@ from typing import Any
 
 from tests.support.chaos import churn
 from tests.support.chaos.client import NAMESPACE, ChaosClient
-from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Evict, Patch, Publish
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import CONFIG_MAPS, PODS, Resource
 from unmoor.model.state.observations import ProblemKind
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ObjectChange, PortError, Query
 from unmoor.runtime.reconcile.interpreter import Interpreter
+from unmoor.steps.effects import AnyEffect, Create, Delete, Evict, Patch, Publish
 
 WRITE_TIMEOUT_S = 120.0
 COUNTER = CONFIG_MAPS.ref("counter", NAMESPACE)

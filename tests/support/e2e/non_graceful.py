@@ -23,7 +23,6 @@ from tests.support.sim import storage
 from tests.support.sim.cluster import Cluster
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, find_condition
 from unmoor.model.crds.definitions import all_crds
@@ -36,6 +35,7 @@ from unmoor.sim.components import control_plane_controllers
 from unmoor.sim.controller import ControllerContext
 from unmoor.sim.controllers.csi_attacher import CsiAttacher
 from unmoor.sim.node.kubelet import HollowKubelets
+from unmoor.steps.effects import Publish
 
 TAINTED = {
     "no-execute": "NoExecute",

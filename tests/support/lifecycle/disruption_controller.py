@@ -15,7 +15,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 WITH_CONDITIONS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 

@@ -1,6 +1,7 @@
 """Shared setup for the termination drain tests."""
 
 from tests.support.lifecycle.environment import FakeReconciler
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
 from unmoor.lifecycle.termination import drain
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pod_spec import ClaimSpec
@@ -11,7 +12,6 @@ from unmoor.model.core.storage import (
     VolumeAttachmentSpec,
     VolumeAttachmentStatus,
 )
-from unmoor.policy.drain.drain import DrainDeadline
 
 
 def manual_drain(deadline: DrainDeadline = DrainDeadline()) -> FakeReconciler:

@@ -13,7 +13,20 @@ import msgspec
 from tests.support import builders, pool_kinds
 from tests.support.lifecycle import observations, rejections
 from tests.support.lifecycle.merge_patch import merge
-from unmoor.lifecycle.effects import (
+from unmoor.drain.pdbs.pdb_checks import get_pdbs
+from unmoor.lifecycle.moves.events import build_events
+from unmoor.model.cloudprovider.types import CloudInstance, InstanceState, InstanceType
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import Object, Ref
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS, object_ref, to_core, to_wire
+from unmoor.model.moment import Moment
+from unmoor.model.move_record import MoveRecord
+from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+from unmoor.model.state.snapshot import OperatorIdentity, View
+from unmoor.policy.provisioning import offerings
+from unmoor.steps.effects import (
     AnyEffect,
     AssumeConditions,
     Create,
@@ -29,20 +42,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     Terminate,
 )
-from unmoor.lifecycle.moves.events import build_events
-from unmoor.lifecycle.step import Step
-from unmoor.model.cloudprovider.types import CloudInstance, InstanceState, InstanceType
-from unmoor.model.config.settings import Settings
-from unmoor.model.core.meta import Object, Ref
-from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS, object_ref, to_core, to_wire
-from unmoor.model.moment import Moment
-from unmoor.model.move_record import MoveRecord
-from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
-from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy.drain.drain import get_pdbs
-from unmoor.policy.provisioning import offerings
+from unmoor.steps.step import Step
 
 StepFunction = Callable[[View, Any, Any, Moment], Step[Any]]
 KeyLister = Callable[[View], Iterable[str]]

@@ -2,14 +2,8 @@
 
 from typing import Any
 
-from unmoor.lifecycle.effects import (
-    AssumeConditions,
-    MarkUnavailable,
-    Nominate,
-    Publish,
-    RecordRanks,
-)
 from unmoor.model.state.observations import QueryKind
+from unmoor.steps.effects import AssumeConditions, MarkUnavailable, Nominate, Publish, RecordRanks
 
 
 def recorded_observations(

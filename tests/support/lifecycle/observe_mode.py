@@ -2,7 +2,8 @@
 
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import combine_disruption
-from unmoor.lifecycle.effects import (
+from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
+from unmoor.steps.effects import (
     AnyEffect,
     AssumeConditions,
     Create,
@@ -12,7 +13,6 @@ from unmoor.lifecycle.effects import (
     Publish,
     RecordRanks,
 )
-from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
 
 STEPS = {reconciler.name: reconciler.step for reconciler in OBSERVE_MODE_RECONCILERS}
 STEPS["deprovisioning"] = combine_disruption(STEPS["disruption-commands"], STEPS["deprovisioning"])

@@ -13,7 +13,6 @@ from tests.support import builders, pool_kinds
 from tests.support.engine.states import TYPES, instance_type
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import MACHINE, PROVISIONING
-from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
 from unmoor.model.core.meta import Object
@@ -25,6 +24,7 @@ from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.steps.effects import Create
 
 UNSCHEDULABLE = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
 ANTI_AFFINITY = {

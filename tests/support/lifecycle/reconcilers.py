@@ -14,12 +14,12 @@ from unmoor.lifecycle.node_claim import (
 from unmoor.lifecycle.node_claim import controller as node_claim_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
 from unmoor.lifecycle.status import node_class, node_pool
-from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model.kinds import LEASES, MACHINES, NODE_TEMPLATES, NODES, PROVISIONERS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.reconcile.reconciler import StepFunction
+from unmoor.steps.step import Step, join
 
 
 def _node_claims(view: View) -> list[str]:

@@ -1,10 +1,10 @@
 """The requests that the fake API server rejects."""
 
-from unmoor.lifecycle.effects import Create, Delete, Patch
+from unmoor.drain.pdbs.pdb_checks import get_pdbs
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import get_pdbs
+from unmoor.steps.effects import Create, Delete, Patch
 
 
 def observation_key(effect: Patch | Delete | Create) -> tuple[QueryKind, str]:

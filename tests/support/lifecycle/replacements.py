@@ -12,13 +12,13 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from unmoor.lifecycle.effects import AnyEffect, Create, Delete
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import AnyEffect, Create, Delete
+from unmoor.steps.verdict import Reason
 
 RECONCILERS = (DISRUPTION, TERMINATION, MACHINE)
 VALIDATION_S = 15

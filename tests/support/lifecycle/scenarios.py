@@ -5,10 +5,10 @@ from typing import Any
 from tests.support import builders
 from tests.support.builders import condition, instance, node, node_claim
 from tests.support.lifecycle.environment import FakeEnvironment
-from unmoor.lifecycle.effects import Terminate
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED, NodeClaim
+from unmoor.steps.effects import Terminate
 
 LAUNCHED = (condition(CLAIM_LAUNCHED), condition(CLAIM_REGISTERED, "False", since=builders.NOW))
 

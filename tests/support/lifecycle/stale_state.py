@@ -1,7 +1,7 @@
 """Shared setup for the termination stale state tests."""
 
 from tests.support.lifecycle.environment import FakeEnvironment
-from unmoor.lifecycle.effects import Delete
+from unmoor.steps.effects import Delete
 
 
 def deleted_pods(env: FakeEnvironment) -> list[str]:

@@ -2,8 +2,8 @@
 
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import TERMINATION
-from unmoor.lifecycle.effects import Evict
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Evict
+from unmoor.steps.verdict import Reason
 
 
 def evicted(env: FakeEnvironment) -> list[str]:

@@ -5,7 +5,6 @@ import msgspec
 from tests.support import builders
 from tests.support.policy import priced_cluster
 from unmoor.analysis import usage_report
-from unmoor.lifecycle.effects import Create, Observe, Patch, Publish
 from unmoor.lifecycle.usage import controller, evictions
 from unmoor.model import handover, kinds, names, usage_record
 from unmoor.model.cluster import ConfigMap
@@ -14,6 +13,7 @@ from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Create, Observe, Patch, Publish
 
 BESIDE = msgspec.structs.replace(builders.IDENTITY, is_beside=True)
 EVICTED = builders.condition("DisruptionTarget", reason="EvictionByEvictionAPI")

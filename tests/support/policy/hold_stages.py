@@ -17,12 +17,10 @@ from unmoor.analysis.apply.direct_mode import DirectDrain
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
-from unmoor.lifecycle import effects
+from unmoor.drain.evictions import eviction
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.disruption import controller, phases, search
-from unmoor.lifecycle.step import join
 from unmoor.lifecycle.termination import controller as termination
-from unmoor.lifecycle.termination import eviction
 from unmoor.lifecycle.termination.drain import manual_drain_step
 from unmoor.model import kinds, names
 from unmoor.model.config import settings
@@ -35,6 +33,8 @@ from unmoor.policy.modes.karpenter_lease import LEASE_NAME
 from unmoor.policy.types import Candidate
 from unmoor.runtime.cache.store import Store
 from unmoor.sim.apiserver.json_patch import merge
+from unmoor.steps import effects
+from unmoor.steps.step import join
 
 STAGES = ("proposal", "pending", "launching", "drain_start", "eviction")
 DIRECT_STAGES = ("pending", "drain_start", "eviction")

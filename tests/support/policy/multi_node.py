@@ -5,7 +5,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cost
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 def sorted_candidates(ctx: DisruptionContext) -> list[Candidate]:

@@ -19,7 +19,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Verdict
+from unmoor.steps.verdict import Verdict
 
 SMALL = instance_type("small", cpu=2, memory_gib=8, pods=100, price=0.1)
 MEDIUM = instance_type("medium", cpu=4, memory_gib=16, pods=100, price=0.2)

@@ -11,7 +11,7 @@ from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.policy.methods import drift, expiration
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 EACH_METHOD = pytest.mark.parametrize("method", [Method.EXPIRATION, Method.DRIFT])
 CONDITION_TYPES = {Method.EXPIRATION: CLAIM_EXPIRED, Method.DRIFT: CLAIM_DRIFTED}

@@ -12,7 +12,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.disruption import Disruption, DisruptionPhase, PoolShare
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 NO_CANARY = Settings(drift_canary=False)
 BY_ZONE = {names.ROLLOUT_TOPOLOGY_KEY: names.ZONE}

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support import builders
 from tests.support.builders import at, moment, node, replace_fields
+from unmoor.drain.context import NodeDeadlines, RolloutState
 from unmoor.model import names
 from unmoor.model.config import settings as config
 from unmoor.model.core.meta import with_meta
@@ -21,6 +22,7 @@ from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import Observation, Problem, ProblemKind
+from unmoor.policy import drains
 
 OLD_S = 9 * HOUR
 HASH = {names.POD_TEMPLATE_HASH: "v1"}
@@ -266,3 +268,11 @@ def local_service(app="web"):
     """Return a Service whose load balancer reaches each pod only through the pod's own node."""
     spec = {"selector": {"app": app}, "externalTrafficPolicy": "Local", "type": "LoadBalancer"}
     return named(Service, app, spec)
+
+
+def build_drain(view, node, method, started=None, moved=(), **fields):
+    """Return a drain whose pool has no rollout. Before its start, it has no deadlines either."""
+    drain = drains.build_drain(view, node, method, builders.moment())
+    limits = {} if started else {"deadlines": NodeDeadlines(), "is_endless": True}
+    defaults = {"started": started, "moved": moved, "find_rollout": RolloutState, **limits}
+    return drain._replace(**defaults | fields)

@@ -6,11 +6,6 @@ from typing import Any
 
 from tests.support.builders import instance
 from tests.support.runtime.scripted_api import ScriptedApi, advance_time
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    Patch,
-    Publish,
-)
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.core.meta import Ref
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
@@ -20,6 +15,7 @@ from unmoor.runtime.ports import PortError
 from unmoor.runtime.reconcile.interpreter import Interpreter
 from unmoor.runtime.trace import EffectOutcome
 from unmoor.sim.virtual_time import VirtualClock, run
+from unmoor.steps.effects import AnyEffect, Patch, Publish
 
 REQUEST = LaunchRequest(token="u-1", cluster="harbour", node_claim="m")
 DELETING_META = {"deletionTimestamp": "2026-01-05T08:00:00Z"}

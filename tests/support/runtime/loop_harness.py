@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from tests.support.runtime.scripted_api import ScriptedApi, advance_time
-from unmoor.lifecycle.effects import Patch, Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -25,6 +23,8 @@ from unmoor.runtime.reconcile.reconciler import (
 )
 from unmoor.runtime.trace import Observer, Trace
 from unmoor.sim.virtual_time import VirtualClock, run
+from unmoor.steps.effects import Patch, Publish
+from unmoor.steps.step import Step
 
 StepFn = Callable[[View, Any, Any, Moment], Step[Any]]
 

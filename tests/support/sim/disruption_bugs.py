@@ -14,8 +14,6 @@ from tests.support.sim.planted_bugs import (
 from tests.support.sim.replacement_bugs import EffectsBug
 from tests.swarm import claims
 from tests.swarm.chaos import Interceptor
-from unmoor.lifecycle.effects import AnyEffect, Create, Evict, Patch
-from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import ConditionState, with_meta
@@ -26,6 +24,8 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Cloud
+from unmoor.steps.effects import AnyEffect, Create, Evict, Patch
+from unmoor.steps.step import Step
 
 
 class _ViewBug(ReconcilerBug):

@@ -11,10 +11,10 @@ from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle.provisioning.controller import Memory
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.step import Step
 
 
 class BuggyEngine(planted_bugs.ReconcilerBug):

@@ -13,8 +13,8 @@ from unmoor.model import handover, kinds, names
 from unmoor.model.disruption import DisruptedNode, PartialDrain
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import Method
 from unmoor.sim.node.pod_start import START_SECONDS
+from unmoor.steps.verdict import Method
 
 LARGE, SMALL = "m5.xlarge", "m5.large"
 WEB = kinds.DEPLOYMENTS.ref("web", "default")

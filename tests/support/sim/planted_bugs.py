@@ -13,8 +13,6 @@ from tests.swarm.runner import SeedResult, run_seed
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.disruption import search
-from unmoor.lifecycle.effects import Patch, Terminate, remove_finalizer
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.core.meta import JSON, Ref
@@ -35,6 +33,8 @@ from unmoor.runtime.ports import (
     Unreachable,
 )
 from unmoor.runtime.reconcile.reconciler import Reconciler
+from unmoor.steps.effects import Patch, Terminate, remove_finalizer
+from unmoor.steps.step import Step
 
 TYPES = tuple(
     instance_type

@@ -3,11 +3,11 @@
 from typing import Any
 
 from tests.support.sim import planted_bugs
-from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.step import Step
 
 
 class ExistingCapacityIgnored(planted_bugs.ReconcilerBug):

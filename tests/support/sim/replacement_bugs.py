@@ -6,11 +6,11 @@ import msgspec
 
 from tests.support.sim.planted_bugs import DISRUPTION_RECONCILERS, ReconcilerBug, StepFunction
 from unmoor.lifecycle.disruption import replacements
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import AnyEffect, Delete, Patch
+from unmoor.steps.step import Step
 
 
 class EffectsBug(ReconcilerBug):

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from tests.support.sim.cluster import Cluster
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
@@ -18,6 +17,7 @@ from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.controller import CONFLICT
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
+from unmoor.steps.effects import Publish
 
 FOREVER_S = 1e7
 

@@ -13,13 +13,13 @@ from tests.support.builders import moment
 from tests.support.sim.commands import create_ready_node, delete_as_unmoor
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.nomination_harness import STALENESS_S
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS, PROVISIONERS, REPLICA_SETS
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim import fixtures
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 LONG_S = 1000.0
 

@@ -7,11 +7,11 @@ from tests.support.builders import moment
 from tests.support.local_volumes import CSI, LOCAL, claim_spec, mount, term, volume_spec
 from tests.support.sim.commands import create_ready_node
 from tests.support.sim.invariant_harness import InvariantHarness
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import MACHINES, NODES, PODS, PVCS, VOLUMES
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.trace import StepRecord
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 SINCE = "2020-01-01T00:00:00Z"
 OWNER = {"apiVersion": "a.io/v1", "kind": "Cluster", "name": "db", "uid": "db", "controller": True}

@@ -11,13 +11,13 @@ from tests.support.sim.disruption_bugs import BudgetNeverReleased
 from tests.support.sim.invariant_harness import InvariantHarness
 from tests.support.sim.simulated_cluster import STANDALONE, with_cluster
 from tests.swarm.chaos import Interceptor
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PROVISIONERS
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.trace import StepRecord
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NODE, POOL = NODES.ref("a"), PROVISIONERS.ref("default")
 SETTINGS = CONFIG_MAPS.ref("settings", "karpenter")

@@ -19,13 +19,13 @@ from tests.support.sim.nomination_harness import (
     SMALL_TYPE,
     NominationHarness,
 )
-from unmoor.lifecycle.effects import AnyEffect, Create, Nominate
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.runtime.trace import EffectOutcome, StepRecord
+from unmoor.steps.effects import AnyEffect, Create, Nominate
+from unmoor.steps.step import Step
 
 Case = Callable[[NominationHarness], None]
 

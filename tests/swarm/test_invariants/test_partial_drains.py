@@ -30,13 +30,13 @@ from tests.support.sim.planted_bugs import (
 )
 from tests.support.sim.simulated_cluster import BESIDE_MODEL, POOL, STANDALONE, with_cluster
 from tests.swarm.chaos import Interceptor
-from unmoor.lifecycle.effects import Evict, patch_if_unchanged
-from unmoor.lifecycle.step import Step
 from unmoor.model import handover, kinds, names
 from unmoor.model.moment import rfc3339
 from unmoor.sim import fixtures
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.node.pod_start import START_SECONDS
+from unmoor.steps.effects import Evict, patch_if_unchanged
+from unmoor.steps.step import Step
 
 
 class ChecksSkipped(ReconcilerBug):

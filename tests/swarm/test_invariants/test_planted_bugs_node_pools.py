@@ -32,7 +32,6 @@ from tests.support.sim.simulated_cluster import (
     SimulatedCluster,
 )
 from tests.swarm import claims
-from unmoor.lifecycle.step import Step
 from unmoor.model import handover, kinds, names
 from unmoor.runtime.middleware import ApiMiddleware
 from unmoor.runtime.ports import ALL
@@ -41,6 +40,7 @@ from unmoor.sim import fixtures
 from unmoor.sim.faults.injectors import ALWAYS, CloudFaults, FaultyCloud
 from unmoor.sim.node.kubelet import STOP_SECONDS
 from unmoor.sim.virtual_time import run
+from unmoor.steps.step import Step
 
 SLOW_BOOT = replace(FAST_DELAYS, kubelet=replace(FAST_DELAYS.kubelet, boot_s=(20.0, 20.0)))
 SMALL = "m5.large"

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.schema import PlanCommand, RiskKind
+from unmoor.drain.recovery import workload_recovery
 from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, with_meta
@@ -32,13 +33,12 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext, Stage
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate

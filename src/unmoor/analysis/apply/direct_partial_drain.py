@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from unmoor.analysis.apply.direct_mode import CORDON_OWNER
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.projection import Projection
+from unmoor.drain.recovery import displaced_pods, stall
 from unmoor.lifecycle.disruption import record
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
@@ -23,9 +24,7 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands import eviction_check, partial_drains
-from unmoor.policy.pod_moves import stall
 from unmoor.policy.types import Command
 
 

@@ -13,8 +13,8 @@ from unmoor.analysis.apply import direct_mode, direct_partial_drain, preconditio
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement
+from unmoor.drain.recovery import displaced_pods, workload_recovery
 from unmoor.lifecycle.disruption import record
-from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
@@ -23,12 +23,11 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.context import concurrency
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.modes import permission
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.types import Candidate
+from unmoor.steps.effects import Create
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""

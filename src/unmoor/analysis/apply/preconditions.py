@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan import lost_data
 from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanReplacement, RiskKind
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.recovery import displaced_pods
 from unmoor.engine.results import NewNodeClaim, placeholder_name
 from unmoor.engine.results import SchedulingResult as Placement
 from unmoor.engine.scheduling.nodes import filter_available
@@ -32,7 +34,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
+from unmoor.policy import unready_pods
 from unmoor.policy.commands import held_nodes, validation
 from unmoor.policy.consolidation import partial_drains
 from unmoor.policy.consolidation.evaluation import verify
@@ -40,7 +42,6 @@ from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation, diagnose
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.drain import forced_drain, unready_pods
 from unmoor.policy.holds import local_data, table
 from unmoor.policy.holds.find import find_open_breakers
 from unmoor.policy.methods.registry import (
@@ -54,7 +55,7 @@ from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection import backoff
 from unmoor.policy.selection.eligibility import OVERRIDES
 from unmoor.policy.types import Candidate, CandidateResult, Command, RemovalRejection
-from unmoor.policy.verdict import Ends, Method, Reason, Verdict
+from unmoor.steps.verdict import Ends, Method, Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
 """The API server truncates ``generateName`` to this length."""

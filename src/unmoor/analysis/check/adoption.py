@@ -12,6 +12,9 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.check.rules import RULES, Severity, prevents_adoption
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.mistakes.values import list_blocking_errors
+from unmoor.drain.decision import REPLICA_REASONS, decide
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.table import MoveAction
 from unmoor.engine.node_prices import describe_pool_overlays
 from unmoor.engine.pods import replacement
 from unmoor.model import gitops, handover, karpenter_v1, names
@@ -28,25 +31,23 @@ from unmoor.model.karpenter.ignored_fields import describe_ignored_values
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.requirement import IN
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy import do_not_disrupt, max_wait
 from unmoor.policy.context import unsimulated
 from unmoor.policy.cost import estimated_prices
 from unmoor.policy.cost.savings import NodePricer
-from unmoor.policy.drain import do_not_disrupt, max_wait
 from unmoor.policy.holds import circuit_breakers
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.jobs import running_work
-from unmoor.policy.modes import handover_state, observe_mode, pause, permission
+from unmoor.policy.modes import handover_state, observe_mode, permission
 from unmoor.policy.modes.karpenter_lease import KarpenterStatus
-from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.pod_moves.decision import REPLICA_REASONS, decide_before_drain
-from unmoor.policy.pod_moves.types import MoveAction
 from unmoor.policy.provisioning import limits, offerings
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.selection.availability import MAX_ZONE_MARKUP, find_spread_workload
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 NO_CONTROLLER = "no unmoor controller holds a Lease named unmoor"
 START_CONTROLLER = "start `unmoor run --mode beside`, without --observe"
@@ -260,7 +261,7 @@ def _check_floors(cluster: CheckContext, nodes: Iterable[Candidate]) -> Iterator
     for candidate in (c for c in nodes if not is_kept_by_karpenter(cluster, c)):
         moves = ctx.build_move_context(candidate)
         for pod in ctx.list_evictable(candidate):
-            move = decide_before_drain(moves, pod)
+            move = decide(moves, pod)
             if move.action is MoveAction.KEEP and move.reason in REPLICA_REASONS:
                 kept.append(pod)
     if kept:
@@ -506,7 +507,7 @@ def _check_settings(cluster: CheckContext, pool: NodePool) -> Iterator[Differenc
         held.append((f"the cluster is {paused}", f"remove the setting {pause.SETTING}"))
     if paused := pause.get_annotated_pause(pool, moment):
         held.append((f"it is {paused}", f"remove its annotation {names.PAUSED}"))
-    if observe_mode.has_observe_annotation(pool):
+    if pause.has_observe_annotation(pool):
         held.append(("it is only observed", f"remove its annotation {names.OBSERVE}"))
     if view.settings.observe:
         cause = f"these methods are only observed: {join_limited(sorted(view.settings.observe))}"

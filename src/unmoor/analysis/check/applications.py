@@ -10,14 +10,14 @@ from fnmatch import fnmatchcase
 from msgspec.structs import replace
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads import owners
+from unmoor.drain.workloads.workload_health import Workload, get_workload
 from unmoor.model import descheduler, kinds
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge_eligibility
-from unmoor.policy.workloads import owners
-from unmoor.policy.workloads.workload_health import Workload, get_workload
 
 READINESS_GATE_LABEL = "elbv2.k8s.aws/pod-readiness-gate-inject"
 AUTO_MODE_READINESS_GATE_LABEL = "eks.amazonaws.com/pod-readiness-gate-inject"

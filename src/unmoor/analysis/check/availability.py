@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.workloads.workload_health import get_workload, is_serving
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.policy.workloads.workload_health import get_workload, is_serving
 
 _RULES = {
     names.HOSTNAME: ("replicas-on-one-node", "on one node"),

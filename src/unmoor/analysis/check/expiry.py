@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.deadlines import forced_drain, lifetime
+from unmoor.drain.deadlines.capacity_blocks import CapacityBlock
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.config.settings import WAIT
@@ -16,8 +18,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.moment import HOUR
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, lifetime, max_wait
-from unmoor.policy.drain.capacity_blocks import CapacityBlock
+from unmoor.policy import max_wait
 from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.schedules import windows

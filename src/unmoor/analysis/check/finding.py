@@ -8,6 +8,9 @@ from msgspec.structs import replace
 from unmoor.analysis.check.rules import RULES, Severity, describe_impact
 from unmoor.analysis.diagnosis.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.drain import pods
+from unmoor.drain.clients import drainers
+from unmoor.drain.deadlines.forced_drain import get_grace_period_s
 from unmoor.model.config import scopes
 from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core.pod import Pod
@@ -16,10 +19,7 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.cost.savings import NodePricer
-from unmoor.policy.drain import drainers
-from unmoor.policy.drain.forced_drain import get_grace_period_s
 from unmoor.policy.holds import table
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.types import Candidate

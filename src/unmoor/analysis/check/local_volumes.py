@@ -4,14 +4,15 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.diagnosis.focus import FocusedContext
+from unmoor.drain.deadlines import forced_drain
 from unmoor.engine.pods import local_volumes
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
-from unmoor.policy.drain import forced_drain, max_wait
+from unmoor.policy import max_wait
 from unmoor.policy.methods import deadlines, registry
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 _PROTECT = f"annotate the node with {names.DO_NOT_DISRUPT}=true"
 

@@ -7,21 +7,21 @@ from math import ceil
 
 from unmoor.analysis.check.adoption import HandoverFacts
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.deadlines import lifetime
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
 from unmoor.policy.expiration import expiry
 from unmoor.policy.forecast.estimate import count_at_once
 from unmoor.policy.health import alerts
 from unmoor.policy.holds import expiry_forecast
-from unmoor.policy.modes import pause
 from unmoor.policy.schedules import allowed_times, domains, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.rounds import read_limits

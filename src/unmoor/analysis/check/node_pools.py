@@ -7,6 +7,7 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.diagnosis.gates import describe_initialization
 from unmoor.analysis.diagnosis.schema import GateResult
 from unmoor.analysis.explain.node_pool import build_limits_gate
+from unmoor.drain.deadlines import lifetime
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.scheduling.diagnosis import is_offered
 from unmoor.model import names, resources
@@ -17,11 +18,10 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import budget_accounting
-from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import unknown_types

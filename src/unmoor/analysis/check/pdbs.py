@@ -11,6 +11,8 @@ from typing import Any
 
 from unmoor.analysis import surge_advice
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.pdbs import pdb_advice, pdb_checks
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model.core import label_selector
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pdb import PodDisruptionBudget, find_scale_error
@@ -28,8 +30,6 @@ from unmoor.model.kinds import (
 )
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import drain, pdb_advice
-from unmoor.policy.pod_moves import surge_eligibility
 
 _AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
 
@@ -118,10 +118,10 @@ def _check_exhausted(
     if not held and (ready or any(pod.is_released for pod in pods)):
         return
     refusal = surge_advice.advise_on_pdb(view, held[0], pdb)[0] if held else ""
-    if error := drain.get_sync_error(pdb, pods):
+    if error := pdb_checks.get_sync_error(pdb, pods):
         message = f"its status cannot be computed ({error})"
         yield cluster.make_finding(
-            "pdb-never-allows", name, message, drain.SYNC_ERROR_REMEDY, nodes
+            "pdb-never-allows", name, message, pdb_checks.SYNC_ERROR_REMEDY, nodes
         )
     elif len(pods) == 1 and pdb_advice.selects_leader(view, pods[0], pdb):
         message = f"it selects only the leader {pods[0].name}, whose node stays until a switchover"

@@ -3,14 +3,14 @@
 from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.recovery.old_template import list_standbys
+from unmoor.drain.workloads import workload_health
 from unmoor.model.config.settings import START_TIMEOUTS
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import ATTACHMENTS
 from unmoor.policy.holds.replicas import name_halted_pool
-from unmoor.policy.pod_moves.old_template import list_standbys
-from unmoor.policy.workloads import workload_health
 
 
 def check_workloads(cluster: CheckContext) -> Iterator[Finding]:

@@ -12,7 +12,7 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.node_fit import NodeFit
-from unmoor.policy.modes.modes import is_ranked
+from unmoor.policy.modes.soft_taint_choice import is_ranked
 
 _TURN_OFF = f'annotate the pool with {names.SOFT_TAINTS}: "auto", which taints only leaving nodes'
 _TOLERATE = f"let those pods tolerate {names.LESS_PREFERRED} and {names.SOFT_TAINT}, or {_TURN_OFF}"

@@ -13,7 +13,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.forecast.node_holds import to_hold
 from unmoor.policy.methods import repair
 from unmoor.policy.repair import node_health
-from unmoor.policy.verdict import Ends, Reason
+from unmoor.steps.verdict import Ends, Reason
 
 
 def check_blocked(cluster: CheckContext) -> Iterator[Finding]:

@@ -4,17 +4,17 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.drain.deadlines import lifetime
+from unmoor.drain.workloads.pod_groups import Gang, get_group
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.validation import truncate_text
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import lifetime
 from unmoor.policy.forecast.estimate import Control, estimate_rounds
 from unmoor.policy.jobs import running_work
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads.pod_groups import Gang, get_group
 
 _REMEDIES = {
     Control.WORKLOAD: "raise the maxUnavailable of that workload or of its PDB",

@@ -17,7 +17,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import rfc3339
-from unmoor.policy.drain import stuck_instances
+from unmoor.policy import stuck_instances
 from unmoor.policy.shutdown import agent_annotation
 from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.shutdown.schedule import ScheduledPod

@@ -7,8 +7,8 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
-from unmoor.policy.modes.modes import uses_soft_taints
 from unmoor.policy.modes.permission import is_handed_over
+from unmoor.policy.modes.soft_taint_choice import uses_soft_taints
 
 
 def check_leftovers(cluster: CheckContext, facts: HandoverFacts) -> Iterator[Finding]:

@@ -8,16 +8,16 @@ from unmoor.analysis import released_pods
 from unmoor.analysis.check.adoption import is_kept_by_karpenter
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.plan.projection import Projection
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge_eligibility, surge_refusals, surge_spread
+from unmoor.drain.surges.surge_eligibility import SETTING
+from unmoor.drain.workloads import deployments
 from unmoor.model import handover, names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import surge_eligibility, surge_refusals, surge_spread
-from unmoor.policy.pod_moves.surge_eligibility import SETTING
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import deployments
 
 
 def check_surges(cluster: CheckContext) -> Iterator[Finding]:
@@ -133,7 +133,7 @@ def _list_strict_pdbs(view: View, pods: Iterable[Pod], *, is_passed: bool) -> li
     return [
         f"pdb/{pdb.namespace}/{pdb.name}"
         for pod in pods
-        for pdb in drain.get_pdbs(view, pod)
+        for pdb in pdb_checks.get_pdbs(view, pod)
         if pdb.needs_all_pods and surge_eligibility.passes_pdb(view, pod, pdb) is is_passed
     ]
 
@@ -166,4 +166,4 @@ def _is_exposed(cluster: CheckContext, pod: Pod) -> bool:
         return False
     if surge_eligibility.get_annotation(view, pod) or surge_refusals.find_refusal(view, pod):
         return False
-    return not drain.is_blocked_by_pdbs(pod, cluster.ctx.candidate_cache.get_pdbs(pod))
+    return not pdb_checks.is_blocked_by_pdbs(pod, cluster.ctx.candidate_cache.get_pdbs(pod))

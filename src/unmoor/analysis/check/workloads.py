@@ -11,6 +11,8 @@ from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.check.local_volumes import find_limited_pods
 from unmoor.analysis.check.rules import RULES
 from unmoor.analysis.diagnosis.fixes import describe_fix
+from unmoor.drain.deadlines import drain_deadline, forced_drain
+from unmoor.drain.pods import tolerates_cordon
 from unmoor.engine.pods import replacement
 from unmoor.engine.pods.pod_info import required_anti_affinity
 from unmoor.engine.scheduling import filters
@@ -22,10 +24,9 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.context import unsimulated
-from unmoor.policy.drain import do_not_disrupt, drain, forced_drain
 from unmoor.policy.jobs import job_failure, pod_progress, running_work
-from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.replacement import static_replacement, unknown_types
 from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.types import RemovalRejection
@@ -146,8 +147,8 @@ def check_grace_periods(cluster: CheckContext) -> Iterator[Finding]:
 def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, str, str]]:
     since = node.metadata.deletion_timestamp or cluster.moment.wall
     deleted = with_meta(node, deletion_timestamp=since)
-    default_s = drain.get_default_deadline_s(cluster.view, node)
-    if (length_s := drain.find_deadline(cluster.view, deleted).length_s) is not None:
+    default_s = drain_deadline.get_default_deadline_s(cluster.view, node)
+    if (length_s := drain_deadline.find_deadline(cluster.view, deleted).length_s) is not None:
         source = "terminationGracePeriod" if length_s == default_s else names.DRAIN_DEADLINE
         if length_s == cluster.view.settings.drain_deadline_s:
             source = "unmoor.drainDeadline"

@@ -10,6 +10,7 @@ from unmoor.analysis import history
 from unmoor.analysis.diagnosis import eviction, partial_drains
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.partial_drains import list_recorded
+from unmoor.drain.recovery import workload_recovery
 from unmoor.lifecycle.disruption import orchestration
 from unmoor.model import device_resources
 from unmoor.model.core.node import Node
@@ -19,7 +20,6 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands.partial_drains import TIMEOUT_S
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 
 _PHASES = {

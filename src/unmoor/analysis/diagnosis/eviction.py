@@ -8,14 +8,25 @@ from unmoor.analysis import released_pods, surge_advice
 from unmoor.analysis.diagnosis import gates, timing
 from unmoor.analysis.diagnosis.causes import RETRY_S, find_warning
 from unmoor.analysis.diagnosis.schema import GateCheck, GateResult, GateSection
-from unmoor.lifecycle.termination import volume_detach
-from unmoor.lifecycle.termination.events import (
+from unmoor.drain import decision, pods
+from unmoor.drain.deadlines import drain_deadline, forced_drain, reclaim
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.evictions.events import (
     FAILED_DRAINING,
     STALLED_S,
     STRICT_PDB_STALLED_S,
     describe_eviction_priority,
     describe_stuck_pod,
 )
+from unmoor.drain.facts import voluntary_drain
+from unmoor.drain.facts.batches import count_optional_surges, get_batch_size
+from unmoor.drain.facts.floor import get_floor_if_limiting
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt, get_pod_protection
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge, surge_eligibility, surge_failure
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads import deployments, workload_health
+from unmoor.lifecycle.termination import volume_detach
 from unmoor.lifecycle.termination.node_phase import get_drain_options
 from unmoor.model import names
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
@@ -23,22 +34,12 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.state.modes import STANDALONE, get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import drain, forced_drain, reclaim, voluntary_drain
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.holds import held_drains
-from unmoor.policy.modes.modes import STANDALONE, get_mode
-from unmoor.policy.pod_moves import decision, surge, surge_eligibility, surge_failure
-from unmoor.policy.pod_moves.batches import count_optional_surges, get_batch_size
-from unmoor.policy.pod_moves.floor import get_floor_if_limiting
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-)
 from unmoor.policy.rescheduling import eviction_order
-from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads import deployments, workload_health
+from unmoor.steps.verdict import Reason, name_row
 
 REFUSED_S = RETRY_S / 2
 """A refused eviction is a problem after this long. It has been retried many times by then."""
@@ -46,13 +47,13 @@ REFUSED_S = RETRY_S / 2
 
 def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
     """Describe what each PDB allows, for pods that none of them blocks."""
-    pairs = [(pdb, pod) for pod in selected for pdb in drain.get_pdbs(view, pod)]
+    pairs = [(pdb, pod) for pod in selected for pdb in pdb_checks.get_pdbs(view, pod)]
     pdbs = {pdb.key: pdb for pdb, _ in pairs}
     consumed = {pdb.key for pdb, pod in pairs if pdb.is_consumed_by(pod)}
     surging = {
         pdb.key
         for pdb, pod in pairs
-        if drain.is_pdb_exhausted(pdb, pod) and surge_eligibility.passes_pdb(view, pod, pdb)
+        if pdb_checks.is_pdb_exhausted(pdb, pod) and surge_eligibility.passes_pdb(view, pod, pdb)
     }
 
     def describe(key: Key) -> str:
@@ -81,18 +82,18 @@ def _may_still_surge(view: View, pod: Pod) -> bool:
 
 def build_pdb_gate(view: View, pod: Pod, *, offers_surge: bool = False) -> GateCheck:
     """Return whether the pod's PDBs allow its eviction, directly or after a surge."""
-    pdbs = drain.get_pdbs(view, pod)
-    if not drain.is_blocked_by_pdbs(pod, pdbs):
+    pdbs = pdb_checks.get_pdbs(view, pod)
+    if not pdb_checks.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
     may_surge = _may_still_surge(view, pod)
     if may_surge and len(pdbs) == 1 and surge_eligibility.passes_pdb(view, pod, pdbs[0]):
         return GateCheck(gates.PDBS, GateResult.PASS, _describe_surge(pdbs[0].key))
-    block = drain.explain_pdb_block(view, pod, pdbs)
+    block = pdb_checks.explain_pdb_block(view, pod, pdbs)
     if len(pdbs) > 1:
         return gates.build_refusal(gates.PDBS, block, str(Reason.MULTIPLE_PDBS))
     gate = gates.build_refusal(gates.PDBS, block, str(Reason.PDB_BLOCKED))
     gate = replace(gate, since=timing.get_exhausted_since(pdbs[0]))
-    if drain.explain_outdated_status(pdbs[0], pod) is None:
+    if pdb_checks.explain_outdated_status(pdbs[0], pod) is None:
         gate = replace(gate, message=block.cause, remedy=block.remedy)
         if offers_surge and may_surge:
             gate = gates.add_surge_advice(gate, view, pod, pdbs[0])
@@ -104,7 +105,7 @@ def _offer_restart(view: View, pod: Pod, gate: GateCheck) -> GateCheck:
     if surge_eligibility.will_surge(view, pod):
         gate = replace(gate, message=f"{gate.message}; no pod surges on a deleted node")
     deployment = deployments.get_deployment(view, pod)
-    is_strict = all(pdb.needs_all_pods for pdb in drain.get_pdbs(view, pod))
+    is_strict = all(pdb.needs_all_pods for pdb in pdb_checks.get_pdbs(view, pod))
     if not (deployment and is_strict and gate.remedy and surge_advice.can_offer(view, pod)):
         return gate
     annotation, _ = surge_eligibility.get_annotation(view, pod) or (None, "")
@@ -149,11 +150,12 @@ def _list_waiting_pods(
     moves = held_drains.build_context(view, command, node, ctx.moment)
     for pod in (pod for pod in waiting if not pod.is_released):
         move = decision.decide(moves, pod)
-        is_blocked = drain.is_eviction_blocked(view, pod)
+        is_blocked = pdb_checks.is_eviction_blocked(view, pod)
         has_pdb_gate = is_blocked and move.reason is Reason.PDB_BLOCKED
         if move.action is not MoveAction.EVICT and move.reason and not has_pdb_gate:
             gate = "last replica" if move.reason is Reason.LAST_REPLICA else gates.WORKLOADS
-            yield GateCheck(gate, GateResult.REFUSE, move.message, str(move.reason))
+            message = name_row(move.message, move.row)
+            yield GateCheck(gate, GateResult.REFUSE, message, str(move.reason))
 
 
 def list_floor_gates(view: View, pod: Pod) -> Iterator[GateCheck]:
@@ -198,13 +200,17 @@ def list_start_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         yield build_start_gate(view, slowest)
 
 
-def _plan_drain(ctx: DisruptionContext, node: Node) -> tuple[drain.DrainPlan, drain.DrainDeadline]:
+def _plan_drain(
+    ctx: DisruptionContext, node: Node
+) -> tuple[drain_plan.DrainPlan, drain_deadline.DrainDeadline]:
     view = ctx.view
-    deadline = drain.find_deadline(view, node)
+    deadline = drain_deadline.find_deadline(view, node)
     if deadline.at is None:
         deadline = forced_drain.get_deadline(view, node)
     node_pods, timeouts = view.pods_on(node.name), pods.get_stuck_timeouts(view)
-    return drain.plan_drain(node_pods, ctx.moment, timeouts=timeouts, deadline=deadline), deadline
+    return drain_plan.plan_drain(
+        node_pods, ctx.moment, timeouts=timeouts, deadline=deadline
+    ), deadline
 
 
 def _list_pod_blockers(ctx: DisruptionContext, node: Node, pod: Pod) -> Iterator[GateCheck]:
@@ -261,7 +267,7 @@ def find_drain_blocker(ctx: DisruptionContext, node: Node) -> GateCheck | None:
         # With a number as minAvailable, a PDB may need all its pods only until one is recreated.
         is_strict = any(
             pdb.needs_all_pods and not (is_early and isinstance(pdb.spec.min_available, int))
-            for pdb in drain.get_pdbs(view, pod)
+            for pdb in pdb_checks.get_pdbs(view, pod)
         )
         for gate in _list_pod_blockers(ctx, node, pod):
             if is_stalled or is_late or is_strict or gate.reason != Reason.PDB_BLOCKED:

@@ -5,6 +5,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.meta import parse_key
 from unmoor.model.disruption import Disruption, Health
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -14,9 +16,7 @@ from unmoor.model.message import mentions
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import workload_recovery
-from unmoor.policy.verdict import Ends, Hold, Reason
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 REVERT = "if the new template or image is at fault, revert it"
 _SYMPTOM_RULES = {"rollout", "replicas", "failed-surge", "workloads-not-recovered", "pdbs"}

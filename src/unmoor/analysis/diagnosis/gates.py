@@ -30,7 +30,7 @@ from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Gate, HoldContext, Rule
 from unmoor.policy.schedules import allowed_times, windows
-from unmoor.policy.verdict import Hold, Reason, Verdict
+from unmoor.steps.verdict import Hold, Reason, Verdict
 
 # The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"

@@ -40,7 +40,7 @@ from unmoor.policy import backoffs
 from unmoor.policy.drift import rollout
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.replacement import unknown_types
-from unmoor.policy.verdict import EVENTUAL_METHODS
+from unmoor.steps.verdict import EVENTUAL_METHODS
 
 CAPACITY_REMEDY = "allow more instance types, zones or capacity types, or wait for capacity"
 REGISTRATION_REMEDY = (

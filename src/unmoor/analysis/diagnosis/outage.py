@@ -13,9 +13,9 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING, NodeClaim
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import STANDALONE, get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import stuck_instances
-from unmoor.policy.modes.modes import STANDALONE, get_mode
+from unmoor.policy import stuck_instances
 from unmoor.policy.shutdown import out_of_service_taint
 from unmoor.policy.shutdown.non_graceful import (
     LostNodeStatus,

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 from unmoor.analysis.diagnosis import gates
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
 from unmoor.analysis.partial_drains import describe_partial_drain
+from unmoor.drain.recovery import displaced_pods
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, PartialDrain
 from unmoor.model.formatting import format_cost, format_names, parse_usd
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands.placement_accuracy import resolve_node_name
 
 GATE = "partial drain"

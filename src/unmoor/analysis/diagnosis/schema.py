@@ -9,7 +9,7 @@ from enum import StrEnum
 from msgspec.structs import force_setattr
 
 from unmoor.analysis.plan.schema import PlanRisk, ReportStruct
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS
 
 
 class GateResult(StrEnum):

@@ -10,12 +10,12 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt
 from unmoor.policy.expiration import expiry
 from unmoor.policy.forecast.node_holds import to_hold
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.verdict import Reason, Verdict
 
 
 def get_exhausted_since(pdb: PodDisruptionBudget | None) -> datetime | None:

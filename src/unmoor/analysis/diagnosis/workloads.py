@@ -12,6 +12,11 @@ from unmoor.analysis.diagnosis.causes import (
     list_warnings,
     quote_warning,
 )
+from unmoor.drain import pods as pod_kinds
+from unmoor.drain.facts.floor import compute_floor
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.workloads import owners, workload_health
+from unmoor.drain.workloads.workload_health import MIN_FAILING_S, Workload, pod_status, refusals
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds
 from unmoor.model.core.meta import Object, find_condition
@@ -23,11 +28,6 @@ from unmoor.model.message import Message
 from unmoor.model.moment import MINUTE, Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy import pods as pod_kinds
-from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves.floor import compute_floor
-from unmoor.policy.workloads import owners, workload_health
-from unmoor.policy.workloads.workload_health import MIN_FAILING_S, Workload, pod_status, refusals
 
 MAX_CREATING_S = 9 * MINUTE
 """However slowly an application starts, its first container should be running by then.
@@ -83,7 +83,7 @@ def measure(view: View, moment: Moment, workload: Workload) -> Readiness:
         released = (p for p in view.pods_owned_by(owner.uid) if p.is_released)
         ready += sum(workload_health.is_serving(view, p) for p in released)
     desired = None if workload.replicas is None else workload.desired
-    floor = compute_floor(workload, drain.get_pdbs(view, pod) if pod else ())
+    floor = compute_floor(workload, pdb_checks.get_pdbs(view, pod) if pod else ())
     is_wanted = desired != 0 and not (owner and owner.is_deleting)
     return Readiness(workload, ready, desired, floor if is_wanted else 0)
 

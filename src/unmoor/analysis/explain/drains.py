@@ -12,11 +12,11 @@ from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult,
 from unmoor.analysis.status.drains import DrainBlocker, list_blockers
 from unmoor.analysis.status.setup import Setup
 from unmoor.analysis.status.webhook import is_protecting
+from unmoor.drain.facts.floor import describe_workload
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves.floor import describe_workload
 
 DRAIN_GATE = "drain"
 _POD_GATES = frozenset({"kind", "floor", gates.PDBS})

@@ -22,6 +22,8 @@ from unmoor.analysis.explain import placement, remedies, risks
 from unmoor.analysis.explain.horizon import describe_horizon
 from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.analysis.status.budget_remedy import correct_budget_remedy
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
+from unmoor.drain.pdbs import leaders
 from unmoor.engine.pods import replacement
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -38,13 +40,12 @@ from unmoor.policy.context.concurrency import CommandLocks
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.objective import allows_partial_drains
 from unmoor.policy.cost.savings import NodePricer
-from unmoor.policy.drain import forced_drain, leaders, rollout_deadline
 from unmoor.policy.holds import budget_accounting, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import repair, waiting
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import preconditions
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.selection import causes, eligibility
@@ -56,7 +57,7 @@ from unmoor.policy.types import (
     accept_candidate,
     to_verdict,
 )
-from unmoor.policy.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 lazy from unmoor.engine.removal.single_nodes import BlockingPod
 
 MAX_DETAILED_PODS = 3
@@ -280,7 +281,7 @@ def _explain_uninitialized(ctx: DisruptionContext, node: Node, report: Explanati
     report = replace(report, answer=f"Node {node.name} stays: it has not finished starting.")
     view = ctx.view
     claim, pool = view.node_claim_for_node(node), view.node_pool(node.node_pool_name)
-    if not (claim and pool) or get_mode(view.identity).check_disruption(view, pool):
+    if not (claim and pool) or preconditions.check_disruption(view, pool):
         return report
     verdict = repair.should_disrupt(Candidate(node, claim, pool, ()), ctx.moment)
     if verdict.reason in NOT_APPLICABLE_REASONS:

@@ -38,7 +38,7 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.schedules import annotation_errors, domains, pace, windows
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Hold, Reason
+from unmoor.steps.verdict import Hold, Reason
 
 _DETAILED = {Reason.NODE_POOL_INVALID, Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE}
 

@@ -14,6 +14,8 @@ from unmoor.analysis.diagnosis.pending import PendingCauses, simulate_provisioni
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult, GateSection
 from unmoor.analysis.explain import placement
 from unmoor.analysis.explain.node import explain_in_context
+from unmoor.drain import pods
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
 from unmoor.engine.pods import replacement
 from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import SchedulingResult
@@ -26,9 +28,8 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt, forced_drain, rollout_deadline
 from unmoor.policy.forecast.blockers import list_blockers
 from unmoor.policy.forecast.node_holds import list_due_nodes
 from unmoor.policy.holds import protected_pods, replicas, table
@@ -39,7 +40,7 @@ from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.replacement import static_replacement
 from unmoor.policy.selection import causes
 from unmoor.policy.types import to_verdict
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 _SUMMARIES = {
     "movable": "can be evicted and does not block its node",

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
+from unmoor.drain.evictions.move_records import find_workload
 from unmoor.lifecycle.disruption.blockers import EVENT as BLOCKING_REASON
 from unmoor.lifecycle.moves.events import POD_REASONS, build_events, read_record
-from unmoor.lifecycle.moves.records import find_workload
 from unmoor.model.cluster import Event
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
@@ -19,7 +19,7 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import rfc3339
 from unmoor.model.move_record import MoveKind, MoveRecord
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 MAX_EVENTS = 10
 """How many events are shown of the pod, and how many of its owners."""

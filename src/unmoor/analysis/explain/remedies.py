@@ -13,6 +13,7 @@ from unmoor.analysis.diagnosis.focus import has_details
 from unmoor.analysis.diagnosis.launches import check_requirements
 from unmoor.analysis.plan.lost_capacity import find_stuck_destination
 from unmoor.analysis.plan.projection import Projection
+from unmoor.drain.workloads.workload_health import STUCK_NODE_REMEDY
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
@@ -27,7 +28,6 @@ from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.cost import cooldown, objective, removal
 from unmoor.policy.selection import causes
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads.workload_health import STUCK_NODE_REMEDY
 
 MAX_PODS = 3
 """A remedy covers this many pods, and counts the others."""

@@ -12,7 +12,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 WORK_BUDGET = 20_000
 """Limits how long each plan waits for the node, in the units of ``count_affordable_passes``."""

@@ -8,8 +8,8 @@ from unmoor.analysis.diagnosis.schema import Explanation, GateCheck, GateResult
 from unmoor.analysis.explain import drains, pod_events
 from unmoor.analysis.explain.pod_events import MAX_EVENTS
 from unmoor.analysis.status.setup import Setup
+from unmoor.drain.evictions.move_records import find_workload
 from unmoor.lifecycle.moves.events import POD_MOVED
-from unmoor.lifecycle.moves.records import find_workload
 from unmoor.model.cluster import Event
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize

@@ -17,9 +17,12 @@ from unmoor.analysis.impact import timing
 from unmoor.analysis.impact.placement import Placement, Room
 from unmoor.analysis.impact.projection import DrainProjection
 from unmoor.analysis.impact.schema import Scope
+from unmoor.drain.clients.drainers import Drainer
+from unmoor.drain.facts.successor import Successors
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge, surge_failure, surge_patches, surge_room
+from unmoor.drain.workloads import workload_health
 from unmoor.engine.pods.replacement import get_owner
-from unmoor.lifecycle.effects import Patch
-from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import OwnerReference, TimedCondition, with_meta
 from unmoor.model.core.node import Node, NodeSpec
@@ -27,12 +30,8 @@ from unmoor.model.core.pod import Pod, PodStatus
 from unmoor.model.core.workload import Deployment, ReplicaSet, StatefulSet
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
-from unmoor.policy.drain.drainers import Drainer
-from unmoor.policy.pod_moves import surge, surge_failure, surge_room
-from unmoor.policy.pod_moves.successor import Successors
-from unmoor.policy.verdict import Method
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.effects import Patch
+from unmoor.steps.verdict import Method
 
 _STAND_INS = {Room.EXISTING_NODE: "(another node)", Room.NEW_NODE: "(a new node)"}
 """For the table, it matters only whether a successor's node is new."""
@@ -275,7 +274,7 @@ def _write_pod(view: DrainProjection, old: Pod | None, new: Pod | None, moment: 
         _is_healthy(new) - _is_healthy(old),
         (new is not None) - (old is not None),
     )
-    for pdb in drain.get_pdbs(view, pod):
+    for pdb in pdb_checks.get_pdbs(view, pod):
         expected = 0 if pdb.spec.needs_scale else present
         if healthy or expected:
             current = pdb.status.current_healthy + healthy

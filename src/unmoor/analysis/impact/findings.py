@@ -7,6 +7,11 @@ from unmoor.analysis.impact.node_drain import PodFate, get_workload, is_covered
 from unmoor.analysis.impact.placement import Room
 from unmoor.analysis.impact.schema import Harm, WorkloadProblem
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
+from unmoor.drain.facts.floor import compute_floor
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge_refusals
+from unmoor.drain.workloads import workload_health
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
@@ -14,12 +19,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.formatting import pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
 from unmoor.policy.jobs import job_failure
-from unmoor.policy.pod_moves import surge_refusals
-from unmoor.policy.pod_moves.floor import compute_floor
-from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.workload_health import Workload
 
 _ROOM_REMEDIES = {
     UnplacedCause.PINNED: "let it run on other nodes too, or add a replica on another node",
@@ -56,7 +56,7 @@ def _check_holds(scenario: DrainScenario, fates: Sequence[PodFate]) -> Iterator[
     if (fate := next((fate for fate in fates if fate.hold), None)) is None or fate.hold is None:
         return
     view, pod = scenario.view, fate.pod
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_checks.get_pdbs(view, pod)
     forbids_evictions = len(pdbs) == 1 and pdbs[0].needs_all_pods and not pdbs[0].sync_error
     lacking = (_get_unplaced(scenario, other) for other in fates)
     unplaced = next(filter(None, lacking), None)
@@ -97,7 +97,7 @@ def _check_availability(
         return
     if worst.ready_after < max(workload.majority, 1):
         harm = Harm.DOWN
-    elif worst.ready_after < compute_floor(workload, drain.get_pdbs(view, worst.pod)):
+    elif worst.ready_after < compute_floor(workload, pdb_checks.get_pdbs(view, worst.pod)):
         harm = Harm.DEGRADED
     else:
         return

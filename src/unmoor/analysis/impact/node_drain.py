@@ -1,7 +1,7 @@
 """Simulates ``kubectl drain`` for the pods of one node, with or without the eviction webhook.
 
-kubectl requests all evictions at once, and repeats each refused one. The webhook applies the table
-of ``decision``, and the Eviction API then checks the PDBs. Pods that share no workload, PDB or gang
+kubectl requests all evictions at once, and repeats each refused one. The webhook applies
+``drain.table``, and the Eviction API then checks the PDBs. Pods that share no workload, PDB or gang
 cannot hold each other, so each group is drained by itself, from the same state of the cluster.
 """
 
@@ -11,6 +11,20 @@ from typing import NamedTuple
 
 from unmoor.analysis.impact import timing
 from unmoor.analysis.impact.controllers import Controllers, DrainScenario
+from unmoor.drain import decision
+from unmoor.drain.clients import client_waits
+from unmoor.drain.clients.drainers import Drainer
+from unmoor.drain.clients.waits import Wait
+from unmoor.drain.context import MoveContext
+from unmoor.drain.facts import availability, patience
+from unmoor.drain.facts.floor import get_workload_floor
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.surges import surge, surge_start
+from unmoor.drain.table import MoveAction, Row
+from unmoor.drain.webhook import answer
+from unmoor.drain.workloads import deployments, pod_groups, workload_health
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
@@ -19,28 +33,13 @@ from unmoor.model.memo import memoize
 from unmoor.model.message import Message
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
-from unmoor.policy.drain.drainers import Drainer
-from unmoor.policy.drain.waits import Wait
-from unmoor.policy.pod_moves import (
-    availability,
-    client_waits,
-    decision,
-    patience,
-    surge,
-    surge_start,
-)
-from unmoor.policy.pod_moves.floor import get_workload_floor
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
-from unmoor.policy.verdict import Reason
-from unmoor.policy.webhook import answer, external_drain
-from unmoor.policy.workloads import deployments, pod_groups, workload_health
-from unmoor.policy.workloads.workload_health import Workload
+from unmoor.policy import drains
+from unmoor.steps.verdict import Reason
 
 IDLE_STEP_S = 1 * MINUTE
 MAX_WAIT_S = 24 * HOUR
 """A drain that evicts no pod for this long counts as blocked."""
-_EVICT = PodMove(MoveAction.EVICT)
+_EVICT = PodMove(Row.UNPROTECTED, MoveAction.EVICT)
 _READ_PREFIXES = ("unmoor.dev/", "karpenter.sh/")
 """Other annotations often differ between replicas, and the table reads none of them."""
 
@@ -76,7 +75,7 @@ def group_pods(view: View, pods: Sequence[Pod]) -> list[list[Pod]]:
 def _list_links(view: View, pod: Pod) -> Iterator[Hashable]:
     for dependent in filter(None, (pod, get_owner(view, pod))):
         yield from (owner.uid for owner in dependent.metadata.owner_references)
-    yield from (pdb.uid for pdb in drain.get_pdbs(view, pod))
+    yield from (pdb.uid for pdb in pdb_checks.get_pdbs(view, pod))
     if gang := pod_groups.get_gang(view, pod):
         yield gang
 
@@ -192,7 +191,7 @@ class _GroupDrain:
         if self._ctx is None:
             node, moment = self._scenario.node, self._cluster.moment
             self._view.record_waits(node.name, self._waits, moment)
-            self._ctx = external_drain.build_context(self._view, node, moment)
+            self._ctx = drains.build_client_context(self._view, node, moment)
         return self._ctx
 
     def _attempt(self, uid: str) -> PodMove:
@@ -203,7 +202,7 @@ class _GroupDrain:
             with view.memos.unchanged():
                 move = self._decide(pod)
         deployment = deployments.get_deployment(view, pod) if move is not _EVICT else None
-        if move.action is MoveAction.EVICT and not drain.is_eviction_blocked(view, pod):
+        if move.action is MoveAction.EVICT and not pdb_checks.is_eviction_blocked(view, pod):
             self._evict(pod, move)
         elif move.action is MoveAction.UNDO_SURGE and pod.is_released:
             cluster.restore(pod)
@@ -218,7 +217,7 @@ class _GroupDrain:
         ctx = self._get_context()
         move = decision.decide(ctx, pod)
         is_last = len(self._remaining) == 1 and move.action is MoveAction.EVICT
-        if not is_last or drain.is_eviction_blocked(self._view, pod):
+        if not is_last or pdb_checks.is_eviction_blocked(self._view, pod):
             self._waits = {**self._waits, **client_waits.record(ctx, pod, move)}
             ctx.drain = ctx.drain._replace(waits=self._waits)
         return move
@@ -248,7 +247,7 @@ class _GroupDrain:
         delays = []
         for uid in self._remaining:
             pod, move = self._cluster.get_old(uid), moves[uid]
-            is_pdb_final = not pod.is_released and drain.is_eviction_blocked(self._view, pod)
+            is_pdb_final = not pod.is_released and pdb_checks.is_eviction_blocked(self._view, pod)
             if move.action is MoveAction.EVICT or is_pdb_final:
                 continue
             ctx = self._get_context()
@@ -260,9 +259,9 @@ class _GroupDrain:
     def _hold(self, uid: str, move: PodMove) -> PodFate:
         view, pod = self._view, self._cluster.get_old(uid)
         is_left_to_pdb = move.action is MoveAction.EVICT or move.reason is Reason.PDB_BLOCKED
-        is_held_by_pdb = is_left_to_pdb and drain.is_eviction_blocked(view, pod)
+        is_held_by_pdb = is_left_to_pdb and pdb_checks.is_eviction_blocked(view, pod)
         if is_held_by_pdb:
-            hold = drain.explain_pdb_block(view, pod, drain.get_pdbs(view, pod))
+            hold = pdb_checks.explain_pdb_block(view, pod, pdb_checks.get_pdbs(view, pod))
         else:
             cause = answer.describe_hold(self._get_context(), pod, move)
             hold = Message(cause, answer.describe_required_change(view, pod, move))

@@ -18,6 +18,9 @@ from msgspec.structs import replace
 from unmoor.analysis import room
 from unmoor.analysis.impact.schema import Scope
 from unmoor.analysis.room import UnplacedCause, UnplacedPod
+from unmoor.drain.facts import pinned_pods
+from unmoor.drain.pods import has_ephemeral_volume, is_stateful
+from unmoor.drain.workloads import pod_constraints
 from unmoor.engine import limits
 from unmoor.engine.binpacking.equivalence_classes import is_predicted_alike
 from unmoor.engine.kube_scheduler import score
@@ -43,9 +46,6 @@ from unmoor.model.kinds import NODES
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import pinned_pods
-from unmoor.policy.pods import has_ephemeral_volume, is_stateful
-from unmoor.policy.workloads import pod_constraints
 
 _CORDONED = (FilterFailure(Constraint.UNSCHEDULABLE, "", ""),)
 

@@ -23,6 +23,9 @@ from unmoor.analysis.impact.schema import (
     WorkloadImpact,
     WorkloadProblem,
 )
+from unmoor.drain import pods
+from unmoor.drain.clients import drainers
+from unmoor.drain.facts.successor import Successors
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
@@ -30,9 +33,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.drain import drainers
-from unmoor.policy.pod_moves.successor import Successors
 
 
 class WorkloadKey(NamedTuple):

@@ -6,12 +6,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from unmoor.drain.clients.waits import Waits
 from unmoor.model.core.meta import Key, Object
 from unmoor.model.kinds import KIND_BY_TYPE
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.waits import Waits
 
 
 class DrainProjection(View):

@@ -1,10 +1,10 @@
 """Estimates how long pods need to stop and to start, and how long a new node needs."""
 
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workloads import workload_health
 
 RETRY_S = 5.0
 """kubectl repeats a refused eviction after this long."""

@@ -18,7 +18,7 @@ from unmoor.analysis.maintenance import record as records
 from unmoor.analysis.maintenance import recovery
 from unmoor.analysis.maintenance.record import MaintenanceRecord, Phase
 from unmoor.analysis.room import RoomCheck
-from unmoor.lifecycle.effects import Patch, build_uncordon_body, patch_if_unchanged
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import DisruptedNode
@@ -27,7 +27,7 @@ from unmoor.model.formatting import format_names, join_limited
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import workload_recovery
+from unmoor.steps.effects import Patch, build_uncordon_body, patch_if_unchanged
 
 NOT_STARTED_CODES = frozenset({126, 127})
 """A shell exits with these if it cannot run a program. A lost connection never does."""

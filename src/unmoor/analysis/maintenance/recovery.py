@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.analysis.maintenance.record import MaintenanceRecord, NodePod
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DAEMON_SETS
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import workload_recovery
-from unmoor.policy.workloads import workload_health
 
 
 def list_node_pods(view: View, node: str, earlier: tuple[NodePod, ...] = ()) -> tuple[NodePod, ...]:

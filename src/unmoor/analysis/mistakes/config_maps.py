@@ -9,9 +9,9 @@ from unmoor.model.cluster import ConfigMap
 from unmoor.model.config import commitments, settings
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.modes import pause
 
 
 def check_settings(view: View) -> Iterator[Mistake]:

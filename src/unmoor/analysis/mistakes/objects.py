@@ -9,6 +9,7 @@ from typing import Any
 
 from unmoor.analysis.mistakes import config_maps, unread, values
 from unmoor.analysis.mistakes.types import MINOR_RULES, Mistake
+from unmoor.drain.pods import get_top_owner
 from unmoor.model import key_mistakes, keys, kinds, names, spelling
 from unmoor.model.core.meta import Object
 from unmoor.model.core.workload import CronJob, PodTemplate
@@ -17,7 +18,6 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import IgnoredKey, KeyLocation, list_locations
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import order
-from unmoor.policy.pods import get_top_owner
 from unmoor.policy.schedules import pod_windows
 
 MAX_DESCRIBED = 10

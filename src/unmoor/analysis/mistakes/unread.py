@@ -6,6 +6,7 @@ The modes and releases come from the tables in ``model/keys.py`` and ``model/con
 from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.mistakes.types import Mistake
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model import keys, names, spelling
 from unmoor.model.config import scopes
 from unmoor.model.core.meta import Object
@@ -14,7 +15,6 @@ from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.schedules import pod_windows, windows
 

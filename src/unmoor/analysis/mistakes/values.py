@@ -3,19 +3,20 @@
 from collections.abc import Iterator
 
 from unmoor.analysis.mistakes.types import Mistake
+from unmoor.drain.deadlines import drain_deadline
+from unmoor.drain.facts import pod_protection
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model import keys, names, spelling
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.state import pause
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.budgets import budgets
 from unmoor.policy.cost import cost
-from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.jobs import running_work
 from unmoor.policy.methods import repair
-from unmoor.policy.modes import pause
-from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.schedules import annotation_errors, pace, windows
 
 _NOTHING_IS_DISRUPTED = (
@@ -90,7 +91,7 @@ def check_value(subject: str, kind: str, key: str, value: str) -> Iterator[Mista
     elif key == names.DISRUPTION_COST and cost.parse_disruption_cost(pod) is None:
         remedy = "use an integer from -2147483648 to 2147483647"
         yield Mistake("restart-cost-invalid", subject, f"{stated}, so it is ignored", remedy)
-    elif key == names.DRAIN_DEADLINE and value and drain.parse_deadline(value, None)[1]:
+    elif key == names.DRAIN_DEADLINE and value and drain_deadline.parse_deadline(value, None)[1]:
         remedy = "use a duration such as 10m, or a time such as 2026-12-01T18:00:00Z"
         yield Mistake("key-ignored", subject, ignored, remedy)
     elif key in {names.WORKLOAD_PROTECTION, names.SURGE, names.WEBHOOK}:

@@ -24,6 +24,9 @@ from unmoor.analysis.plan.commands import round_hourly, to_monthly
 from unmoor.analysis.plan.planner import Planner, count_affordable_passes
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
 from unmoor.analysis.plan.schema import PlanBlocker, PlanDocument
+from unmoor.drain import pods
+from unmoor.drain.pdbs import pdb_checks, pdb_deadlock
+from unmoor.drain.surges import surge_eligibility, surge_failure
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import EVICT, SETTINGS
 from unmoor.model.core.meta import Key, Object
@@ -31,7 +34,8 @@ from unmoor.model.core.pdb import ignores_pdbs
 from unmoor.model.karpenter import node_pool
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.policy import pods
+from unmoor.model.state import pause
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.backoffs import get_workload_cooldown_s
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
@@ -41,14 +45,12 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cooldown, objective, removal
 from unmoor.policy.cost.pool_limits import ALL_LIMITS
 from unmoor.policy.cost.savings import sum_usd
-from unmoor.policy.drain import do_not_disrupt, drain, pdb_deadlock
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.jobs import running_work
-from unmoor.policy.modes import observe_mode, pause
-from unmoor.policy.pod_moves import surge_eligibility, surge_failure
+from unmoor.policy.modes import observe_mode
 from unmoor.policy.schedules import drain_timing, pace, pod_windows, windows
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 WORK_BUDGET = 50_000
 """Limits the simulations for all blockers together, unless ``price_all_blockers`` is set."""
@@ -362,18 +364,18 @@ def _pod_causes(
     view: Projection, candidate: Candidate, remedies: dict[Key, str]
 ) -> Iterator[tuple[_Cause, _Edit]]:
     """``remedies`` keeps the first remedy for each PDB, so that all its nodes share one cause."""
-    get_pdbs = partial(drain.get_pdbs, view)
+    get_pdbs = partial(pdb_checks.get_pdbs, view)
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(candidate.pods, get_pdbs)
     too_strict = pdb_deadlock.find_too_strict_pdbs(
         filter(pods.tolerates_cordon, candidate.pods), get_pdbs
     )
     for pod in filterfalse(ignores_pdbs, candidate.pods):
-        for index, pdb in enumerate(drain.get_pdbs(view, pod)):
+        for index, pdb in enumerate(pdb_checks.get_pdbs(view, pod)):
             if index:
                 details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")
-            elif drain.is_pdb_exhausted(pdb, pod) and drain.get_sync_error(pdb, [pod]):
-                details = (Reason.PDB_BLOCKED, drain.SYNC_ERROR_REMEDY)
-            elif drain.is_pdb_exhausted(pdb, pod):
+            elif pdb_checks.is_pdb_exhausted(pdb, pod) and pdb_checks.get_sync_error(pdb, [pod]):
+                details = (Reason.PDB_BLOCKED, pdb_checks.SYNC_ERROR_REMEDY)
+            elif pdb_checks.is_pdb_exhausted(pdb, pod):
                 if surge_eligibility.passes_pdb(view, pod, pdb):
                     continue
                 remedy = remedies.setdefault(
@@ -412,7 +414,7 @@ def _annotation_causes(
         (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
         (node, Reason.PAUSED, names.PAUSED, pause.get_annotated_pause(node, moment)),
         (pool, Reason.PAUSED, names.PAUSED, pause.get_annotated_pause(pool, moment)),
-        (pool, Reason.OBSERVED, names.OBSERVE, observe_mode.has_observe_annotation(pool)),
+        (pool, Reason.OBSERVED, names.OBSERVE, pause.has_observe_annotation(pool)),
     ):
         if is_set:
             kind = kinds.NODES.kind if obj is node else pool.terms.kind

@@ -15,6 +15,8 @@ from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.rollouts import describe_blockers, describe_deadline, list_drifted_nodes
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.pods import get_top_owner
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import has_estimated_price
@@ -27,20 +29,19 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.context.bill import BillTotals, has_commitments, read_bill
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import objective
-from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.drift import order
 from unmoor.policy.forecast.estimate import estimate_drift, list_linked_pools
 from unmoor.policy.forecast.node_holds import index_holds, is_held, to_hold
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pods import get_top_owner
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.schedules import domains, pace, windows
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 
 class PlanDraft(NamedTuple):

@@ -12,6 +12,15 @@ from unmoor.analysis import surge_advice
 from unmoor.analysis.plan import architectures, forced_drains, lost_data, lost_work, schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
+from unmoor.drain import pods
+from unmoor.drain.facts import availability
+from unmoor.drain.facts.availability import ReplicaState
+from unmoor.drain.facts.batches import goes_down
+from unmoor.drain.facts.floor import get_floor_if_limiting
+from unmoor.drain.pdbs import leaders, pdb_checks, pdb_deadlock
+from unmoor.drain.recovery.displaced_pods import list_to_evict
+from unmoor.drain.surges import surge_eligibility, surge_refusals
+from unmoor.drain.workloads import workload_health
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.pods.volumes import get_claim_names
@@ -27,23 +36,16 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.context import unsimulated
 from unmoor.policy.context.bill import Bill, read_bill
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.cost import get_disruption_cost
 from unmoor.policy.cost.savings import compute_saving_usd_per_h, sum_usd
-from unmoor.policy.displaced_pods import list_to_evict
-from unmoor.policy.drain import drain, leaders, pdb_deadlock
 from unmoor.policy.drift import rollout
 from unmoor.policy.expiration.ending_blocks import EndingBlocks
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.pod_moves import availability, surge_eligibility, surge_refusals
-from unmoor.policy.pod_moves.availability import ReplicaState
-from unmoor.policy.pod_moves.batches import goes_down
-from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.schedules.durations import (
     add_launch_s,
     count_limited,
@@ -54,8 +56,7 @@ from unmoor.policy.schedules.durations import (
     get_effective_grace_s,
 )
 from unmoor.policy.types import Candidate, Command
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method
 
 MONEY_DIGITS = 6
 
@@ -273,7 +274,7 @@ def _get_node_budget_use(
 def _get_pdb_use(view: View, command: Command, evicted: Sequence[Pod]) -> Iterator[BudgetUse]:
     for pdb, used in count_pdb_use(view, evicted):
         allowed = pdb.status.disruptions_allowed
-        covered = [pod for pod in evicted if pdb in drain.get_consumed_pdbs(view, pod)]
+        covered = [pod for pod in evicted if pdb in pdb_checks.get_consumed_pdbs(view, pod)]
         needs_surge = (
             allowed <= 0
             and command.method is not Method.TERMINATION
@@ -377,7 +378,7 @@ def _count_away(
     """Return how many of these serving members of a quorum are away at once, and why."""
     by_pdbs = [
         (pdb.status.disruptions_allowed, f"PDB {'/'.join(pdb.key)} allows that")
-        for pdb in drain.get_pdbs(view, moved[0])
+        for pdb in pdb_checks.get_pdbs(view, moved[0])
     ]
     by_floor = _count_above_floor(view, command, workload, moved)
     return min([*by_pdbs, by_floor], key=lambda limit: limit[0])
@@ -457,7 +458,7 @@ def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod)
 
     Only a manual node deletion starts such a drain, since no disruption method takes these nodes.
     """
-    get_pdbs = partial(drain.get_pdbs, projection)
+    get_pdbs = partial(pdb_checks.get_pdbs, projection)
     if command.method is Method.TERMINATION:
         node_pods = (pod for node in command.nodes for pod in projection.pods_on(node.name))
         deadlocked = pdb_deadlock.find_deadlocked_pdbs(
@@ -496,7 +497,7 @@ def _find_downtime(
         elif is_voluntary:
             message += surge_advice.describe_refusal(view, pod)
         yield RiskKind.SINGLE_REPLICA, message
-    elif (cause := _explain_short_wait(view, command, pod)) and not drain.get_pdbs(view, pod):
+    elif (cause := _explain_short_wait(view, command, pod)) and not pdb_checks.get_pdbs(view, pod):
         nodes = {ref.name for ref in command.nodes}
         if sibling.node_name in nodes and all(other.node_name in nodes for other in others):
             message = (

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.schema import DeadlineObstacle
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import with_meta
@@ -25,7 +26,6 @@ from unmoor.model.message import join_clauses
 from unmoor.model.moment import HOUR, MINUTE, add_seconds, rfc3339
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drift import order
 from unmoor.policy.forecast import deadlines
 from unmoor.policy.forecast.estimate import (
@@ -36,7 +36,7 @@ from unmoor.policy.forecast.estimate import (
 )
 from unmoor.policy.forecast.node_holds import may_last
 from unmoor.policy.schedules import domains, pace, rounds, windows
-from unmoor.policy.verdict import Hold, Reason, Scope
+from unmoor.steps.verdict import Hold, Reason, Scope
 
 MARGIN = 1.2
 """A value must leave this much room, so that it still suffices once the user has applied it."""

@@ -10,11 +10,11 @@ from math import inf
 from unmoor.analysis.plan import running_removals
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import Deletion
+from unmoor.drain.deadlines.forced_drain import get_expiring_block, get_expiry_time
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.policy.drain.forced_drain import get_expiring_block, get_expiry_time
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.modes.ownership import is_managed_node
+from unmoor.model.state.modes import get_mode
+from unmoor.model.state.ownership import is_managed_node
 
 EXPIRED_BY_KARPENTER = "deleted by Karpenter at expireAfter, without waiting for a replacement"
 BLOCK_ENDED = (

@@ -7,14 +7,16 @@ from typing import NamedTuple
 
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.drain.deadlines import drain_deadline, forced_drain
+from unmoor.drain.pdbs import pdb_checks, pdb_deadlock
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
-from unmoor.policy.drain import do_not_disrupt, drain, forced_drain, pdb_deadlock, unready_pods
+from unmoor.policy import do_not_disrupt, unready_pods
 from unmoor.policy.replacement import wave_queues
 from unmoor.policy.schedules.durations import group_ready
 from unmoor.policy.types import Candidate, Command
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 class HeldPod(NamedTuple):
@@ -76,11 +78,13 @@ def find_held_pods(
         for c in candidates
         if forced_drain.is_forced(view, c.node, command.method, view.moment.wall)
     ]
-    get_pdbs = partial(drain.get_pdbs, view)
+    get_pdbs = partial(pdb_checks.get_pdbs, view)
     by_bare_pods = pdb_deadlock.find_deadlocked_pdbs([p for c in forced for p in c.pods], get_pdbs)
     deadlocked = {deadlocked_pdb, *("/".join(pdb.key) for pdb in by_bare_pods)}
     for candidate in forced:
-        limit_s = max(drain.get_allowed_duration_s(view, candidate.node, view.moment) or 0, 0)
+        limit_s = max(
+            drain_deadline.get_allowed_duration_s(view, candidate.node, view.moment) or 0, 0
+        )
         period_s = forced_drain.get_grace_period_s(view, candidate.node) or 0
         max_grace_s = period_s * forced_drain.MAX_GRACE_SHARE
         # Pods that claim all the time to stop cannot wait for each other.
@@ -98,7 +102,7 @@ def find_held_pods(
         for pod in candidate.pods:
             pdbs = get_pdbs(pod)
             pdb_names = ["/".join(pdb.key) for pdb in pdbs]
-            if drain.is_blocked_by_pdbs(pod, pdbs) or deadlocked.intersection(pdb_names):
+            if pdb_checks.is_blocked_by_pdbs(pod, pdbs) or deadlocked.intersection(pdb_names):
                 causes[pod.key] = f"PDB {', '.join(pdb_names)}"
         for key, cause in sorted(causes.items()):
             message = (

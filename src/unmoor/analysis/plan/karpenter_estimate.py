@@ -28,7 +28,7 @@ from unmoor.policy.methods import registry
 from unmoor.policy.replacement.karpenter_replacement import find_outdated
 from unmoor.policy.selection import batches, eligibility
 from unmoor.policy.types import Candidate, Proposal, build_proposal
-from unmoor.policy.verdict import Verdict
+from unmoor.steps.verdict import Verdict
 
 WORK_BUDGET = 400_000
 """Karpenter needs many small commands, and an estimate that is cut short understates its saving.

@@ -11,7 +11,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.estimate import RolloutEstimate, estimate_drift
 from unmoor.policy.schedules import rounds
-from unmoor.policy.verdict import Hold
+from unmoor.steps.verdict import Hold
 
 BUDGETS = ("25%", "50%", "100%")
 MIN_GAIN = 0.2

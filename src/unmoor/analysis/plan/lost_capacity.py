@@ -9,13 +9,13 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads import workload_health
 from unmoor.model.moment import MIN_TIME
 from unmoor.policy.consolidation.verdicts import STRANDED_POD_REASONS
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import outages
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason, Verdict
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Reason, Verdict
 
 _DESTINATION = "destination"
 

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.drain import pods
+from unmoor.drain.workloads import workload_health
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
 from unmoor.model.core.meta import Key
@@ -17,9 +19,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.types import Command
-from unmoor.policy.workloads import workload_health
 
 
 def _list_volumes(view: View, node_names: Collection[str]) -> list[tuple[Node, LocalVolume]]:

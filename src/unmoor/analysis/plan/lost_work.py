@@ -5,15 +5,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from unmoor.analysis.plan.forced_drains import HeldPod
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.drain import pods
+from unmoor.drain.deadlines import drain_deadline, forced_drain
+from unmoor.drain.workloads import pod_groups
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
-from unmoor.policy import pods
-from unmoor.policy.drain import drain, forced_drain
 from unmoor.policy.jobs import running_work
 from unmoor.policy.types import Command
-from unmoor.policy.workloads import pod_groups
 
 LONG_GRACE_S = 300
 
@@ -31,7 +31,9 @@ def find_awaited_pods(
         if forced_drain.is_forced(view, node, command.method, view.moment.wall) and any(
             work.find_holds(node, counted, command.method)
         ):
-            yield HeldPod(max(drain.get_allowed_duration_s(view, node, moment) or 0, 0), None)
+            yield HeldPod(
+                max(drain_deadline.get_allowed_duration_s(view, node, moment) or 0, 0), None
+            )
 
 
 def _describe_terminating(view: Projection, node: Node, pod: Pod) -> HeldPod:

@@ -19,6 +19,7 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.drain.facts.movable_pods import is_replica_of_several
 from unmoor.engine.cluster_state import ClusterState, StateNode
 from unmoor.engine.lower_bound import problem
 from unmoor.engine.lower_bound.problem import NodeOptions
@@ -32,10 +33,9 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.cost.objective import allows_partial_drains
 from unmoor.policy.forecast.node_holds import to_hold
-from unmoor.policy.pod_moves.movable_pods import is_replica_of_several
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.selection import eligibility
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 lazy from unmoor.engine.lower_bound import lp
 
 _REMOVABLE = {Reason.PDB_BLOCKED, Reason.PAUSED}

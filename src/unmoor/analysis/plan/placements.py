@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.preferences import describe_extra_nodes
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
+from unmoor.drain.deadlines.forced_drain import are_all_forced
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.results import NewNodeClaim
@@ -30,12 +31,11 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context import unsimulated
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
-from unmoor.policy.drain.forced_drain import are_all_forced
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.soft_taints import ranks
 from unmoor.policy.types import Command, RemovalRejection
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 MAX_PREDICTED_NODES = 500
 """In a larger cluster, predicting every move would take longer than the rest of the plan."""

@@ -42,7 +42,7 @@ from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Command, Proposal
-from unmoor.policy.verdict import Hold, Method, Reason, Verdict
+from unmoor.steps.verdict import Hold, Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000
 """By default, the maximum number of commands in a plan is this value divided by the node count.

@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
+from unmoor.drain import pods
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.policy import pods
 from unmoor.policy.context.context import DisruptionContext
 
 

@@ -13,6 +13,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.facts.successor import Successors
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.recovery import displaced_pods
+from unmoor.drain.workloads import workload_health
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
@@ -56,23 +60,19 @@ from unmoor.model.moment import HOUR, Moment, add_seconds
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.expected_devices import get_pool_devices
+from unmoor.model.state.modes import get_mode
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands.placement_accuracy import resolve_node_name
 from unmoor.policy.context.simulation import SimulationCache
-from unmoor.policy.drain import drain
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.expiration.ending_blocks import EndingBlocks
 from unmoor.policy.health import alerts
 from unmoor.policy.jobs import job_failure
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.pod_moves.successor import Successors
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.types import Command
-from unmoor.policy.workloads import workload_health
 
 MAX_COMMAND_S = 365 * 24 * HOUR
 """One command advances the clock by at most this much. A pod's grace period may be long enough to
@@ -466,7 +466,7 @@ class Projection(View):
         """Delete a pod that is not recreated. Its PDBs allow one disruption fewer from now on."""
         self.drop(pod)
         if pod.is_ready and not (pod.is_daemon_or_static or pod.is_deleting):
-            for pdb in drain.get_pdbs(self, pod):
+            for pdb in pdb_checks.get_pdbs(self, pod):
                 allowed = max(pdb.status.disruptions_allowed - 1, 0)
                 self.put(replace(pdb, status=replace(pdb.status, disruptions_allowed=allowed)))
 

@@ -10,17 +10,17 @@ from unmoor.analysis.plan.schema import (
     DeadlineStatus,
 )
 from unmoor.analysis.surge_advice import offer_surges
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast import deadlines
 from unmoor.policy.forecast.blockers import BlockingPod, list_blockers
 from unmoor.policy.forecast.estimate import RolloutEstimate
 from unmoor.policy.forecast.node_holds import NodeHolds, index_holds, list_due_nodes, may_last
 from unmoor.policy.methods import drift
 from unmoor.policy.replacement.rolling_replacement import find_unremovable
-from unmoor.policy.verdict import Hold, Method, Scope, Verdict
+from unmoor.steps.verdict import Hold, Method, Scope, Verdict
 
 
 def list_drifted_nodes(ctx: DisruptionContext, verdicts: Iterable[Verdict]) -> list[NodeHolds]:

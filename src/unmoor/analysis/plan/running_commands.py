@@ -33,7 +33,7 @@ from unmoor.policy.cost.savings import sum_usd
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning.reservations import get_recorded_placements
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 class RunningCommand(NamedTuple):

@@ -10,18 +10,20 @@ from math import inf
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.projection import Projection
+from unmoor.drain import pods
+from unmoor.drain.deadlines import drain_deadline
+from unmoor.drain.facts import pod_protection
+from unmoor.drain.pdbs import leaders, pdb_checks
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads import workload_health
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Key, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.api import Origin
-from unmoor.policy import pods
-from unmoor.policy.drain import drain, leaders, pod_protection
-from unmoor.policy.modes.ownership import is_managed_node
-from unmoor.policy.pod_moves import surge_eligibility
+from unmoor.model.state.ownership import is_managed_node
 from unmoor.policy.repair.node_health import is_left_to_karpenter
-from unmoor.policy.workloads import workload_health
 
 ALREADY_BEING_REMOVED = "already being removed"
 """The reason of the command with which a plan finishes the running removals."""
@@ -64,15 +66,15 @@ def _get_wait_s(view: Projection, node: Node, recovered: dict[Key, PodDisruption
     honors_annotation = claim is not None and claim.origin is Origin.NODE_POOL
     command, wait_s = view.disruption(node.disruption), 0.0
     for pod in pods.filter_evictable(view.pods_on(node.name), now, pods.get_stuck_timeouts(view)):
-        pdbs = tuple(recovered.get(pdb.key, pdb) for pdb in drain.get_pdbs(view, pod))
+        pdbs = tuple(recovered.get(pdb.key, pdb) for pdb in pdb_checks.get_pdbs(view, pod))
         if node.disruption:  # Only a command surges.
             pdbs = tuple(pdb for pdb in pdbs if not _is_passed_by_surge(view, pod, pdb))
         is_switching = bool(command and leaders.can_switch_over(view, pod, command.spec.method))
-        if drain.is_blocked_by_pdbs(pod, pdbs) and not is_switching:
+        if pdb_checks.is_blocked_by_pdbs(pod, pdbs) and not is_switching:
             wait_s = inf
         elif honors_annotation and (found := pod_protection.check_do_not_disrupt(pod, now)):
             wait_s = max(wait_s, (found.until - now.wall).total_seconds() if found.until else inf)
-    deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
+    deadline = drain_deadline.get_deadline(node, drain_deadline.get_default_deadline_s(view, node))
     left_s = deadline.get_remaining_s(now.wall)
     return wait_s if left_s is None else min(wait_s, max(left_s, 0.0))
 
@@ -91,7 +93,7 @@ def _predict_pdbs(view: Projection, node_names: Collection[str]) -> dict[Key, Po
     recovering = Counter[Key]()
     for group in (evicted, starting):
         owned = (pod for pod in group if not pod.is_unmanaged)
-        recovering |= Counter(pdb.key for pod in owned for pdb in drain.get_pdbs(view, pod))
+        recovering |= Counter(pdb.key for pod in owned for pdb in pdb_checks.get_pdbs(view, pod))
     recovered = {}
     for key, count in recovering.items():
         pdb = view.all(kinds.PDBS)[key]

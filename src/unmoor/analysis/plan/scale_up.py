@@ -37,8 +37,8 @@ from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.policy.context import pending_claims
-from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.schedules.rounds import LAUNCH_S
 

@@ -16,6 +16,7 @@ from msgspec import inspect
 from msgspec.structs import replace
 
 from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import duration, kinds, names
@@ -35,7 +36,6 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.provisioner import ProvisionerSpec
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
-from unmoor.policy.drain import drain
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_template_name, is_drift_enabled
 
@@ -160,8 +160,10 @@ def recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisru
             f'{subject}: "{amounts[0]}" is not a pod count or percentage; use a value such as 2 or '
             "50%"
         )
-    selected = [pod for pod in view.all(kinds.PODS).values() if pdb in drain.get_pdbs(view, pod)]
-    if spec.needs_scale and drain.get_sync_error(pdb, selected):
+    selected = [
+        pod for pod in view.all(kinds.PODS).values() if pdb in pdb_checks.get_pdbs(view, pod)
+    ]
+    if spec.needs_scale and pdb_checks.get_sync_error(pdb, selected):
         return replace(pdb, status=replace(status, disruptions_allowed=0))
     if pdb.sync_error:  # The counts of a failed sync are missing or old.
         healthy = sum(pod.is_ready and not pod.is_deleting for pod in selected)

@@ -6,11 +6,11 @@ from unmoor.analysis.diagnosis.failure import find_failure
 from unmoor.analysis.diagnosis.launches import find_replacement_failure
 from unmoor.analysis.plan.build import PlanDraft
 from unmoor.analysis.plan.schema import DeadlineObstacle, DeadlineStatus, PlanRollout
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast.estimate import Control
 
 

@@ -38,6 +38,7 @@ from unmoor.analysis.rollout.schema import (
     RolloutState,
 )
 from unmoor.analysis.surge_advice import offer_surges
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, Health
@@ -64,8 +65,7 @@ from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import drift
 from unmoor.policy.schedules import domains
 from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, Scope
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Ends, Hold, Method, Reason, Scope
 
 UNMOOR, KARPENTER = "unmoor", "karpenter"
 _REPAIR_REMEDY = "repair the node, or remove it with kubectl delete node"

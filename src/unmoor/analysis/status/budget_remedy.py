@@ -15,7 +15,7 @@ from unmoor.policy.holds.budget_accounting import (
     get_budget_counts,
     list_not_ready,
 )
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def find_rollout_failures(

@@ -21,6 +21,10 @@ from msgspec.structs import replace
 from unmoor.analysis.maintenance import record as records
 from unmoor.analysis.maintenance.next_step import describe_giving_up
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem
+from unmoor.drain.facts.move_clock import FAILURE_GRACE_S
+from unmoor.drain.pdbs.pdb_checks import explain_pdb_block, get_pdbs, is_blocked_by_pdbs
+from unmoor.drain.webhook import held_drains
+from unmoor.drain.webhook.held_drains import HeldDrain
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -30,10 +34,7 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import explain_pdb_block, get_pdbs, is_blocked_by_pdbs
-from unmoor.policy.pod_moves.move_clock import FAILURE_GRACE_S
-from unmoor.policy.webhook import held_drains
-from unmoor.policy.webhook.held_drains import HeldDrain
+from unmoor.policy.drains import build_client_context
 
 
 class DrainBlocker(NamedTuple):
@@ -52,7 +53,8 @@ def list_held(
     view = view.freeze()
     view.identity = replace(view.identity, has_webhook=True)
     for drain in sorted(held_drains.list_held(view, moment), key=lambda d: (d.since, d.node.name)):
-        found = held_drains.explain(view, drain, moment, has_webhook=has_webhook)
+        ctx = build_client_context(view, drain.node, moment)
+        found = held_drains.explain(ctx, drain, has_webhook=has_webhook)
         yield drain, [DrainBlocker(pod, message, is_held=True) for pod, message in found]
 
 

@@ -20,7 +20,7 @@ from unmoor.policy.holds import pauses, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
 
 FAILED_REPLACEMENTS = "failed-replacements"
 

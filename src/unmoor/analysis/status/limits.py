@@ -10,12 +10,12 @@ from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import resources
 from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.state.modes import get_mode
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, Scope
 
 RULE = "limits"
 

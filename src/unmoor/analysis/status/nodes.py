@@ -11,7 +11,10 @@ from collections.abc import Iterable, Iterator
 
 from unmoor.analysis.diagnosis import eviction, outage, workloads
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
-from unmoor.lifecycle.termination.events import STALLED_S
+from unmoor.drain.evictions.events import STALLED_S
+from unmoor.drain.surges import surge, surge_failure
+from unmoor.drain.workloads import deployments, workload_health
+from unmoor.drain.workloads.workload_health import MIN_FAILING_S
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, join_limited
@@ -19,14 +22,11 @@ from unmoor.model.kinds import NODE_CLAIMS, object_ref
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import stuck_instances
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import stuck_instances
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.pod_moves import surge, surge_failure
 from unmoor.policy.shutdown.non_graceful import get_lost_node_status
-from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads import deployments, workload_health
-from unmoor.policy.workloads.workload_health import MIN_FAILING_S
+from unmoor.steps.verdict import Reason
 
 
 def find_outages(ctx: DisruptionContext) -> list[tuple[Node, SetupProblem]]:

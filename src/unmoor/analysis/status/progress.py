@@ -26,7 +26,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.node_holds import NodeHolds, list_node_holds, may_last, to_hold
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.replacement import unknown_types
-from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason
+from unmoor.steps.verdict import EVENTUAL_METHODS, Hold, Method, Reason
 
 MAX_SIMULATED_NODES = 3
 """The cause is sought for this many nodes of each pool and method, as each needs a simulation."""

@@ -37,12 +37,12 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
+from unmoor.model.state import ownership, pause
 from unmoor.model.state.snapshot import View
 from unmoor.policy.forecast.node_holds import NodeHolds
 from unmoor.policy.holds import expiry_forecast
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.modes import observe_mode, ownership
-from unmoor.policy.verdict import Ends, Reason, Scope
+from unmoor.steps.verdict import Ends, Reason, Scope
 
 _NOT_ACTING = {Reason.NOT_MANAGED, Reason.OBSERVED}
 _COST_DRIVEN = frozenset(spec.method for spec in METHODS if spec.is_cost_driven)
@@ -165,7 +165,7 @@ def _list_pools(
             name=pool.name,
             object=pool.display_ref,
             owner=owner,
-            is_observed=observe_mode.has_observe_annotation(pool)
+            is_observed=pause.has_observe_annotation(pool)
             or (setup.controller.has_observer and owner != UNMOOR),
             nodes=sizes[pool.name],
             leaving=leaving_counts[pool.name],

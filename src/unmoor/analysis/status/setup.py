@@ -19,9 +19,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.model.message import Message
 from unmoor.model.moment import MIN_TIME, Moment, rfc3339
+from unmoor.model.state import modes, pause
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import handover_state, karpenter_lease, modes, pause, permission
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import handover_state, karpenter_lease, permission
 
 UNMOOR, KARPENTER, NO_OWNER = "unmoor", "karpenter", "none"
 INPUT = "input"

@@ -35,7 +35,7 @@ from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.verdict import EVENTUAL_METHODS
+from unmoor.steps.verdict import EVENTUAL_METHODS
 
 
 def list_problems(

@@ -21,14 +21,14 @@ from unmoor.analysis.status.schema import (
     WebhookStatus,
 )
 from unmoor.analysis.status.setup import Setup, find_leader, list_leaders
+from unmoor.drain.clients.drainers import is_opted_out
 from unmoor.model import names
 from unmoor.model.formatting import format_names
 from unmoor.model.installation import Installation, Leader
 from unmoor.model.kinds import PODS, VALIDATING_WEBHOOKS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drainers import is_opted_out
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 _UNREACHABLE = "the eviction webhook is unreachable, so the drains of others are not protected"
 _NETWORK_REMEDY = (

@@ -15,6 +15,8 @@ from unmoor.analysis.diagnosis.causes import NOT_FOUND, RETRY_S
 from unmoor.analysis.diagnosis.pending import PendingCauses
 from unmoor.analysis.diagnosis.workloads import Readiness
 from unmoor.analysis.status.schema import ProblemKind, SetupProblem, build_problem
+from unmoor.drain.workloads import workload_health
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import REVISION_HASH, ReplicaSet, StatefulSet
@@ -23,8 +25,6 @@ from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import HOUR, MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.workload_health import Workload
 
 LONG_STANDING_S = 24 * HOUR
 """A workload that has been broken for this long stays out of the headline."""

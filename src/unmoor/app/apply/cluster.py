@@ -13,7 +13,7 @@ from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import Object
 from unmoor.model.installation import choose_namespace
 from unmoor.model.kinds import LEASES, Resource
-from unmoor.policy.modes import modes
+from unmoor.model.state import modes
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 from unmoor.snapshot.loader import SnapshotOptions, assemble, has_adopted_pool

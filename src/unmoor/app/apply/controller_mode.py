@@ -4,11 +4,11 @@ from http import HTTPStatus
 
 from unmoor.app.apply.cluster import POLL_S, TargetCluster
 from unmoor.errors import Failure
-from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.runtime.ports import ApiError, Unreachable
+from unmoor.steps.effects import Create
 
 
 async def submit(target: TargetCluster, create: Create, digest: str) -> None:

@@ -17,10 +17,11 @@ from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.app.apply.cluster import TargetCluster, is_rejection
 from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
 from unmoor.app.moves import report_move
+from unmoor.drain.evictions.move_records import MoveCause
+from unmoor.drain.recovery import displaced_pods, workload_recovery
+from unmoor.drain.surges import surge_start
 from unmoor.errors import Failure
-from unmoor.lifecycle import effects
 from unmoor.lifecycle.disruption.partial_drain import build_taint_patch
-from unmoor.lifecycle.moves.causes import MoveCause
 from unmoor.lifecycle.moves.records import build_for_partial_drain
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
@@ -32,12 +33,11 @@ from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands import partial_drains
-from unmoor.policy.pod_moves import surge_start, workload_recovery
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query, build_eviction_body
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.snapshot.types import ClusterSnapshot
+from unmoor.steps import effects
 
 MAX_CONFLICTS = 5
 UNCORDON_TIMEOUT_S = 30.0

@@ -8,7 +8,7 @@ import click
 
 from unmoor.app.cli.options import CliCommand
 from unmoor.app.cli.pause_options import PauseOptions, pause_options, run_pause
-lazy from unmoor.policy.modes.pause import make_pause, parse_end
+lazy from unmoor.model.state.pause import make_pause, parse_end
 lazy from unmoor.runtime.clock import wall_time
 
 

@@ -19,7 +19,7 @@ lazy from unmoor.app.connect import connect
 lazy from unmoor.app.pause import CLUSTER, PauseChange, Pauser, PauseRequest
 lazy from unmoor.model.duration import format_rounded
 lazy from unmoor.model.kinds import CONFIG_MAPS
-lazy from unmoor.policy.modes.pause import Pause
+lazy from unmoor.model.state.pause import Pause
 lazy from unmoor.runtime.clock import SystemClock
 lazy from unmoor.runtime.ports import Clock
 

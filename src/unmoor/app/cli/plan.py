@@ -26,6 +26,7 @@ from unmoor.app.cli.source_options import (
     source_options,
     status_line,
 )
+from unmoor.drain.surges import surge_default
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import escape_json
@@ -33,7 +34,6 @@ from unmoor.model.state import scoring
 from unmoor.policy.context import bill
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.modes.permission import is_handed_over
-from unmoor.policy.pod_moves import surge_default
 from unmoor.reports.plan_estimates import complete_plan
 from unmoor.snapshot import overrides
 from unmoor.snapshot.loader import consolidation_hint, controller_note, with_rare_gc, without_gc

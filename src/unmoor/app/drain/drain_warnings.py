@@ -7,15 +7,15 @@ their loss. Pods that an annotation protects are evicted anyway.
 from collections.abc import Collection, Iterable
 from enum import StrEnum
 
+from unmoor.drain import pods
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt
+from unmoor.drain.pods import StuckPodTimeouts
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt
-from unmoor.policy.pods import StuckPodTimeouts
 
 
 class DrainWarning(StrEnum):

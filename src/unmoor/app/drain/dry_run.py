@@ -25,6 +25,10 @@ from unmoor.app.drain import drain_warnings, local_data, room, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.app.drain.options import DrainCliOptions
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_all
+from unmoor.drain import pods
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge_eligibility
 from unmoor.errors import Failure
 from unmoor.model import kinds
 from unmoor.model.config.parsers import ALL
@@ -36,9 +40,6 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES, PDBS, PODS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.drain import drain
-from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.runtime.ports import Api, ApiError, Query, build_eviction_body
 from unmoor.runtime.tasks import gather_in_order
 
@@ -209,7 +210,7 @@ async def _dry_run_pod(
         return report("awaited" if drain_class.counts else "stays", drain_class.description)
     if missing_flags := _describe_refusal(pod, moment, options.refused):
         return report("held", missing_flags)
-    pdbs, warnings = drain.get_pdbs(view, pod), _describe_warnings(pod, moment)
+    pdbs, warnings = pdb_checks.get_pdbs(view, pod), _describe_warnings(pod, moment)
     if rejection := _describe_rejection(view, fate, await _try_eviction(api, pod)):
         return report("held", rejection, *warnings)
     if not options.ignore_floors and (refusal := await surges.try_patches(api, view, pod, moment)):
@@ -227,12 +228,12 @@ def _describe_rejection(view: View, fate: PodFate, problem: ApiError | None) -> 
     """Return why the eviction is rejected now, unless that is for a PDB and the pod surges."""
     if problem is None:
         return ""
-    pod, pdbs = fate.pod, drain.get_pdbs(view, fate.pod)
+    pod, pdbs = fate.pod, pdb_checks.get_pdbs(view, fate.pod)
     is_from_pdb = len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS
-    if not (is_from_pdb and drain.is_blocked_by_pdbs(pod, pdbs)):
+    if not (is_from_pdb and pdb_checks.is_blocked_by_pdbs(pod, pdbs)):
         return f"rejected by the API server: {problem.message}"
     is_surging = fate.has_surged or (fate.hold and not fate.is_held_by_pdb)
-    return "" if is_surging else drain.describe_pdb_block(view, pod, pdbs)
+    return "" if is_surging else pdb_checks.describe_pdb_block(view, pod, pdbs)
 
 
 def _describe_refusal(pod: Pod, moment: Moment, refused: Collection[DrainWarning]) -> str:
@@ -262,7 +263,7 @@ async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
 
 def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...], moment: Moment) -> str:
     parts = [f"grace period {pod.grace_s} s"]
-    if tier := drain.TIERS[drain.get_tier(pod)]:
+    if tier := drain_plan.TIERS[drain_plan.get_tier(pod)]:
         parts.append(f"after the others ({tier})")
     parts += _describe_warnings(pod, moment)
     parts += [f"PDB {pdb.namespace}/{pdb.name}" for pdb in pdbs]
@@ -276,7 +277,7 @@ def _describe_limiting_pdbs(view: View, on_node: Iterable[Pod], moment: Moment) 
     for pod in on_node:
         if not pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view)).is_evicted:
             continue
-        for pdb in drain.get_consumed_pdbs(view, pod):
+        for pdb in pdb_checks.get_consumed_pdbs(view, pod):
             pod_counts[pdb.key] = pod_counts.get(pdb.key, 0) + 1
             allowed[pdb.key] = pdb.status.disruptions_allowed
     return tuple(

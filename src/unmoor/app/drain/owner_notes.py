@@ -6,6 +6,7 @@ The drain itself needs no access to the owners, so whatever cannot be read is sk
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+from unmoor.drain.workloads import workload_health
 from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
@@ -16,7 +17,6 @@ from unmoor.model.kinds import NODES, PODS, REPLICA_SETS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.jobs.job_failure import describe_job_failure
-from unmoor.policy.workloads import workload_health
 from unmoor.runtime.paging import list_pages
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 

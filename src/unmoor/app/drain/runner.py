@@ -23,13 +23,16 @@ from unmoor.app.drain import drain_warnings, local_data, surges
 from unmoor.app.drain.drain_warnings import DrainWarning
 from unmoor.app.drain.owner_notes import describe_lost_pods, list_replica_sets
 from unmoor.app.observability.logging import Deduplicator, print_move
+from unmoor.drain import decision
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.evictions.events import describe_stuck_pod
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.surges import manual_second_surges
 from unmoor.errors import Failure
-from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.moves import causes
-from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.termination import drain, manual_second_surges
-from unmoor.lifecycle.termination.events import describe_stuck_pod
-from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.lifecycle.termination import drain
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptedNode, MovedOwner
@@ -50,10 +53,6 @@ from unmoor.model.moment import Moment
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.pod_moves import decision, workload_recovery
-from unmoor.policy.pods import filter_counted, filter_evictable, filter_stuck, get_stuck_timeouts
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime import owner_counts
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
@@ -63,6 +62,9 @@ from unmoor.runtime.reconcile.loop import InlineExecutor, ReconcileLoop
 from unmoor.runtime.reconcile.moves import subscribe_moves
 from unmoor.runtime.reconcile.reconciler import Reconciler, WatchSpec
 from unmoor.runtime.trace import StepRecord, Trace, format_trace
+from unmoor.steps.effects import Patch
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 RESTORE_TIMEOUT_S = 20.0
 MAX_BLOCKERS_SHOWN = 10

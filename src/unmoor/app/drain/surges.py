@@ -6,16 +6,15 @@ from http import HTTPStatus
 from typing import Any
 
 from unmoor.app.surge_undo import SurgeUndoer
+from unmoor.drain.surges import surge_patches, surge_rejections
+from unmoor.drain.surges.surge_undo import UndoAction
 from unmoor.errors import Failure
-from unmoor.lifecycle.termination import surge_patches
 from unmoor.model import kinds
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import surge_rejections
-from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.errors import to_problem
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 from unmoor.runtime.reconcile.interpreter import build_patch_body

@@ -7,7 +7,14 @@ at warning or error. Object bodies are never logged, and effects carry no secret
 from collections.abc import Iterator
 from typing import Any
 
-from unmoor.lifecycle.effects import (
+from unmoor.model import names
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import DISRUPTIONS, LEASES, PODS
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import offerings
+from unmoor.runtime.trace import EffectOutcome, StepRecord, describe_effect
+from unmoor.steps.effects import (
     Acknowledge,
     AnyEffect,
     AssumeConditions,
@@ -23,14 +30,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     Terminate,
 )
-from unmoor.model import names
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import DISRUPTIONS, LEASES, PODS
-from unmoor.model.state.observations import ProblemKind, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Reason, Verdict
-from unmoor.runtime.trace import EffectOutcome, StepRecord, describe_effect
+from unmoor.steps.verdict import Reason, Verdict
 
 ERROR_REASONS = frozenset(
     (

@@ -19,7 +19,15 @@ import structlog
 from unmoor.app.observability import log_messages
 from unmoor.app.observability.log_messages import DISRUPTION_RECONCILER, Fields
 from unmoor.app.observability.terminal_log import render_entry
-from unmoor.lifecycle.effects import (
+from unmoor.model.config.timing import Timing
+from unmoor.model.formatting import escape_json
+from unmoor.model.kinds import Resource
+from unmoor.model.move_record import MoveRecord
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.cache.informer import InvalidObjectMessage
+from unmoor.runtime.ports import Clock
+from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace, format_trace
+from unmoor.steps.effects import (
     Acknowledge,
     AnyEffect,
     AssumeConditions,
@@ -35,15 +43,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     Terminate,
 )
-from unmoor.model.config.timing import Timing
-from unmoor.model.formatting import escape_json
-from unmoor.model.kinds import Resource
-from unmoor.model.move_record import MoveRecord
-from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Reason, Verdict
-from unmoor.runtime.cache.informer import InvalidObjectMessage
-from unmoor.runtime.ports import Clock
-from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace, format_trace
+from unmoor.steps.verdict import Reason, Verdict
 
 MAX_DEDUPE_KEYS = 20_000
 """The least recently used keys are dropped beyond this."""

@@ -34,17 +34,16 @@ from unmoor.app.observability.state_metrics import (
     StateMetricsCollector,
     sum_node_costs,
 )
+from unmoor.drain.webhook import held_drains, prevented
 from unmoor.lifecycle.beside import prices
-from unmoor.lifecycle.effects import Evict, MetricSample
-from unmoor.lifecycle.webhook import prevented
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.forecast import ending_waits
 from unmoor.policy.modes import handover_state
-from unmoor.policy.webhook import held_drains
 from unmoor.runtime.ports import Clock, Executor
 from unmoor.runtime.trace import EffectOutcome, StepRecord
+from unmoor.steps.effects import Evict, MetricSample
 
 NAMESPACE = "karpenter"
 WINDOW_S = 600.0

@@ -14,9 +14,9 @@ from unmoor.app.observability.logging import Deduplicator
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES, PODS
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import observe_mode
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import preconditions
 from unmoor.runtime.trace import StepRecord
 
 REPEAT_INTERVAL_S = 3600.0
@@ -36,9 +36,9 @@ def log_pools(view: View) -> None:
 
 
 def _describe_role(view: View, pool: NodePool) -> str:
-    if problem := get_mode(view.identity).check_disruption(view, pool):
+    if problem := preconditions.check_disruption(view, pool):
         return problem
-    if view.identity.is_observing or observe_mode.has_observe_annotation(pool):
+    if view.identity.is_observing or pause.has_observe_annotation(pool):
         return "unmoor only observes it (see unmoor history)"
     return "unmoor disrupts it"
 

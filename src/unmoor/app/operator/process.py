@@ -42,8 +42,8 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import Resource
+from unmoor.model.state.managed_by import check_cluster_name, has_managed_by_annotation
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import check_cluster_name, has_managed_by_annotation
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
 from unmoor.runtime.leader_election import (

@@ -15,9 +15,9 @@ from unmoor.model import names
 from unmoor.model.formatting import escape_unprintable, join_limited
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.cost import estimated_prices
-from unmoor.policy.modes.modes import get_mode
 from unmoor.reports.render import status_text
 from unmoor.runtime.operator import Operator
 from unmoor.runtime.reconcile.executor import ThreadExecutor

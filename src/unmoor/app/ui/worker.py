@@ -22,10 +22,10 @@ from unmoor.model.karpenter.node_pool import Budget, NodePool, with_disruption
 from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, for_api
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.pause import has_observe_annotation
 from unmoor.model.state.snapshot import View
 from unmoor.policy.cost import estimated_prices
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.modes.observe_mode import has_observe_annotation
+from unmoor.policy.modes import preconditions
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Undecodable
@@ -110,7 +110,7 @@ def include_observed(store: Store) -> tuple[str, ...]:
 
 
 def _act_on(store: Store, pool: NodePool) -> None:
-    if get_mode(store.identity).check_disruption(store, pool) and not is_handed_over(pool):
+    if preconditions.check_disruption(store, pool) and not is_handed_over(pool):
         budgets = (*pool.spec.disruption.budgets, msgspec.convert(ZERO_BUDGET, Budget))
         marks = {names.ADOPTED: names.TRUE, **get_new_marks(pool.metadata.annotations)}
         pool = with_annotations(with_disruption(pool, budgets=budgets), marks)
@@ -120,8 +120,9 @@ def _act_on(store: Store, pool: NodePool) -> None:
 
 def describe_skipped_pools(view: View) -> tuple[str, ...]:
     """Return, for each pool that the plan leaves out, the cause and the remedy."""
-    mode = get_mode(view.identity)
-    return tuple(filter(None, (mode.check_disruption(view, p) for p in view.sorted(NODE_POOLS))))
+    return tuple(
+        filter(None, (preconditions.check_disruption(view, p) for p in view.sorted(NODE_POOLS)))
+    )
 
 
 def main() -> None:

@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from unmoor.lifecycle.effects import uncordon
 from unmoor.lifecycle.shutdown.node_patches import is_cordoned_by_another
 from unmoor.model import handover, keys, names
 from unmoor.model.core.meta import JSON, without_nulls
@@ -20,6 +19,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import MACHINES, NODE_CLAIMS
 from unmoor.model.moment import rfc3339
+from unmoor.steps.effects import uncordon
 
 OWN_TAINTS = (
     names.LESS_PREFERRED,

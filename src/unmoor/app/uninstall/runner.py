@@ -16,6 +16,7 @@ from unmoor.app.surge_undo import SurgeUndoer
 from unmoor.app.uninstall import configuration
 from unmoor.app.uninstall.findings import Finding, Leftovers
 from unmoor.app.webhook.registration import find_webhook
+from unmoor.drain.surges.surge_undo import UndoAction
 from unmoor.errors import Failure
 from unmoor.model import handover, kinds, names
 from unmoor.model.cluster import Lease
@@ -23,7 +24,6 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import Resource
 from unmoor.policy.modes.karpenter_lease import judge_leases
-from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.leader_election import LeaseTimes
 from unmoor.runtime.paging import list_pages
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, DeleteOptions, Query

@@ -16,9 +16,9 @@ from unmoor.app.webhook.handler import PATH, LeaderClient, build_routes
 from unmoor.app.webhook.registration import ChartRegistration, Registration, UrlRegistration
 from unmoor.app.webhook.rotation import CertificateRotation
 from unmoor.app.webhook.self_check import SelfCheck
+from unmoor.drain.surges.surge_undo import UndoAction
 from unmoor.model import names
 from unmoor.model.formatting import format_host_port
-from unmoor.policy.pod_moves.surge_undo import UndoAction
 from unmoor.runtime.operator import Operator
 from unmoor.runtime.ports import PortError
 

@@ -11,10 +11,16 @@ cut off a later drain.
 
 from datetime import datetime
 
-from unmoor.lifecycle.effects import Delete, patch_metadata
-from unmoor.lifecycle.step import Step
+from unmoor.drain import decision
+from unmoor.drain.context import MoveContext
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt
+from unmoor.drain.pdbs.pdb_bypass import get_binding_pdbs
+from unmoor.drain.pdbs.pdb_checks import is_blocked_by_pdbs
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.table import MoveAction
 from unmoor.lifecycle.termination.drain import DrainProgress
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -22,14 +28,11 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, rollout_deadline, unready_pods
-from unmoor.policy.drain.drain import is_blocked_by_pdbs
-from unmoor.policy.drain.pdb_bypass import get_binding_pdbs
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt
+from unmoor.policy import unready_pods
 from unmoor.policy.holds import held_drains
-from unmoor.policy.pod_moves.floor_check import check_floor
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, PodMove
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import Delete, patch_metadata
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Reason
 
 
 def needs_deletion(progress: DrainProgress) -> bool:
@@ -58,7 +61,7 @@ def _would_go_too_early(ctx: MoveContext, pod: Pod, move: PodMove) -> bool:
         return False  # Karpenter waits for these too.
     if move.action is not MoveAction.EVICT:
         return True
-    floor = check_floor(ctx, pod)
+    floor = decision.get_facts(ctx, pod).floor
     return floor is not None and floor.may_wait and not ctx.drain.must_stop_waiting(pod)
 
 

@@ -9,26 +9,27 @@ pods remain; see ``deadline``.
 
 from msgspec.structs import replace
 
+from unmoor.drain import pods
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.facts.voluntary_drain import get_draining_command
+from unmoor.drain.surges import undo_steps
 from unmoor.lifecycle.beside import deadline
 from unmoor.lifecycle.disruption import events
-from unmoor.lifecycle.effects import AnyEffect, Delete, MetricSample, Publish
-from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import announcement, drain, surge_undo
+from unmoor.lifecycle.termination import announcement, drain
 from unmoor.lifecycle.termination.drain_options import describe_moves
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.move_record import MoveKind, MoveRecord
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
+from unmoor.policy import unready_pods
 from unmoor.policy.commands import eviction_check, held_nodes
-from unmoor.policy.drain import unready_pods
-from unmoor.policy.drain.voluntary_drain import get_draining_command
 from unmoor.policy.holds import held_drains
-from unmoor.policy.modes import ownership
+from unmoor.steps.effects import AnyEffect, Delete, MetricSample, Publish
+from unmoor.steps.step import Step, join
 
 MAX_SEPARATE_STARTS = 10
 """The holds at the start of a drain visit every node of the cluster. So in a command with more
@@ -41,7 +42,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if (node := view.node(key)) is None:
         return Step()
     is_removed = ownership.is_being_removed(view, node)
-    undo = surge_undo.undo_abandoned(view, node, moment, is_drained_by_karpenter=is_removed)
+    undo = undo_steps.undo_abandoned(view, node, moment, is_drained_by_karpenter=is_removed)
     return join(_drain(view, node, memory, moment), undo)
 
 

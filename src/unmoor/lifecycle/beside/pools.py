@@ -2,18 +2,18 @@
 
 from typing import NamedTuple
 
+from unmoor.drain.surges import surge_default
+from unmoor.drain.surges.surge_eligibility import NOT_PERMITTED
 from unmoor.lifecycle.status.node_pool import build_error_verdicts
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.config.parsers import ALL
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.modes import handover_state, permission
-from unmoor.policy.pod_moves import surge_default
-from unmoor.policy.pod_moves.surge_eligibility import NOT_PERMITTED
 from unmoor.policy.schedules.annotation_errors import validate_annotations
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 SETTLE_S = 15.0
 """After any edit, Karpenter briefly reports a pool as not Ready. A user may also apply the halves

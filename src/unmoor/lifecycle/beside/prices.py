@@ -3,17 +3,18 @@
 from collections.abc import Iterator
 
 from unmoor.engine.node_prices import describe_pool_overlays
-from unmoor.lifecycle.effects import Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.price_status import PriceStatus
 from unmoor.model.formatting import format_price_book
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.policy.cost import estimated_prices
-from unmoor.policy.modes import observe_mode, permission
+from unmoor.policy.modes import permission
+from unmoor.steps.effects import Publish
+from unmoor.steps.step import Step
 
 EVENT = "RealPricesUnavailable"
 OVERLAY_EVENT = "PricesMixOverlays"
@@ -48,9 +49,7 @@ def _list_pools(view: View) -> list[NodePool]:
     pools = view.sorted(NODE_POOLS)
     if view.identity.is_observing:
         return [pool for pool in pools if not permission.is_left_to_controller(view, pool)]
-    return [
-        p for p in pools if permission.is_handed_over(p) or observe_mode.has_observe_annotation(p)
-    ]
+    return [p for p in pools if permission.is_handed_over(p) or pause.has_observe_annotation(p)]
 
 
 def _list_events(view: View, status: PriceStatus) -> Iterator[Publish]:

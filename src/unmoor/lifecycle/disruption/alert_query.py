@@ -4,14 +4,14 @@ Each is a reconciler of its own, so that neither a slow Prometheus nor a rejecte
 anything else.
 """
 
-from unmoor.lifecycle.effects import Observe, Patch
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.health import alerts
+from unmoor.steps.effects import Observe, Patch
+from unmoor.steps.step import Step
 
 POLL_INTERVAL_S = 30.0
 

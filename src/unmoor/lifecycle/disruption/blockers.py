@@ -9,9 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
-from unmoor.lifecycle.effects import MetricSample, Publish
-from unmoor.lifecycle.moves.records import find_workload
-from unmoor.lifecycle.step import Step
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.evictions.move_records import find_workload
 from unmoor.model.core.meta import Ref
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
@@ -19,10 +18,11 @@ from unmoor.model.message import join_clauses
 from unmoor.model.moment import MINUTE, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast.blockers import BlockingPod, list_blockers
 from unmoor.policy.forecast.node_holds import NodeHolds
-from unmoor.policy.verdict import Reason
+from unmoor.steps.effects import MetricSample, Publish
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Reason
 
 EVENT = "BlocksNodeReplacement"
 METRIC = "deprovisioning_workload_blocked_nodes"

@@ -16,7 +16,6 @@ from unmoor.engine.scheduling.nodes import (
     pick_label_value,
 )
 from unmoor.lifecycle.disruption.claim_offerings import get_min_values, has_price_overlay
-from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
 from unmoor.model import device_resources, names, requirement, resources
@@ -32,6 +31,7 @@ from unmoor.model.requirement import IN, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
+from unmoor.steps.effects import Create
 
 
 def build_create(

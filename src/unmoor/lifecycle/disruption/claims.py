@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from unmoor.engine import node_classes
 from unmoor.lifecycle.disruption import claim_manifest, claim_offerings, record
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
-from unmoor.lifecycle.step import Step
 from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import limits
+from unmoor.steps.step import Step
 
 
 def create(

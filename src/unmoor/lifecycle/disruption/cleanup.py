@@ -12,15 +12,15 @@ from typing import Any
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import replacement_cleanup
 from unmoor.lifecycle.disruption.replacement_cleanup import describe_outcome
-from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
-from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import AnyEffect, Delete, publish_all, uncordon
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100
 MAX_EVENTS_PER_STEP = 20

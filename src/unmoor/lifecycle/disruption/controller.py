@@ -36,18 +36,18 @@ from unmoor.lifecycle.disruption import (
 )
 from unmoor.lifecycle.disruption.due import DueParts, LastRun
 from unmoor.lifecycle.disruption.isolation import isolate
-from unmoor.lifecycle.effects import MetricSample
-from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
 from unmoor.model.disruption import Disruption, StallReason
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import concurrency
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.health import pool_breaker, zone_outage
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.modes import pause
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import MetricSample
+from unmoor.steps.step import MAX_EFFECTS, Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Who launches, marks and deletes the nodes of a command: unmoor alone, or unmoor and Karpenter.
 
 The orchestrator runs every command through a :class:`NodeDriver`. The rules that differ between the
-modes are in ``policy/modes/modes.py``.
+modes are in ``model/state/modes.py``.
 """
 
 from collections.abc import Sequence
@@ -10,18 +10,8 @@ from typing import Any, Protocol
 from unmoor.engine import node_classes
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import capacity, claims, events, launch_checks, record
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    MetricSample,
-    Patch,
-    cordon,
-    delete_node,
-    patch_metadata,
-    taint_disrupted,
-)
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
-from unmoor.lifecycle.step import Step, join
 from unmoor.lifecycle.termination import announcement
 from unmoor.model import names
 from unmoor.model.core.meta import Object
@@ -30,11 +20,21 @@ from unmoor.model.disruption import Disruption, ReplacementSpec
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
+from unmoor.model.state import modes
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import held_drains
-from unmoor.policy.modes import modes
 from unmoor.policy.provisioning import limits, reservations
+from unmoor.steps.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    cordon,
+    delete_node,
+    patch_metadata,
+    taint_disrupted,
+)
+from unmoor.steps.step import Step, join
 
 
 class NodeDriver(Protocol):

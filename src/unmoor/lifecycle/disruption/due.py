@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODES
 from unmoor.model.memo import memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Publish
+from unmoor.steps.step import Step
 
 MAX_COMMAND_SKIP_S = 5.0
 EARLY_S = 0.5

@@ -6,7 +6,7 @@ Progress messages stay constant while the command waits, so that events are dedu
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from unmoor.lifecycle.effects import Publish, publish
+from unmoor.drain.recovery.workload_recovery import UnrecoveredWorkload
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
     DisruptedNode,
@@ -29,8 +29,8 @@ from unmoor.policy.health.pool_breaker import PoolBackoff
 from unmoor.policy.health.zone_outage import Outage
 from unmoor.policy.methods.registry import get_method
 from unmoor.policy.modes.karpenter_lease import RESTART_GRACE_S
-from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Publish, publish
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_EXCLUSION_CHARS = 700
 """Enough for the names of a pod and a node, followed by the message of a webhook."""

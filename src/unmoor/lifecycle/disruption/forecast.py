@@ -5,19 +5,19 @@ It runs on a timer of its own, since running commands can delay the search for a
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.lifecycle.disruption import blockers
-from unmoor.lifecycle.effects import MetricSample
-from unmoor.lifecycle.step import Step, join
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import MINUTE
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast import deadlines
 from unmoor.policy.forecast.estimate import estimate_drift
 from unmoor.policy.forecast.node_holds import NodeHolds, index_holds, list_due_nodes
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Verdict
+from unmoor.policy.modes import preconditions
+from unmoor.steps.effects import MetricSample
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Verdict
 
 INTERVAL_S = 1 * MINUTE
 DEADLINE_METRIC = "deprovisioning_rollout_deadline_timestamp_seconds"
@@ -41,7 +41,7 @@ def _list_deadline_gauges(
     yield from (MetricSample(name, value=None) for name in (DEADLINE_METRIC, LATE_METRIC))
     view = ctx.view
     pools = (pool for pool in view.sorted(NODE_POOLS) if rollout_deadline.read(pool))
-    own = {p.name for p in pools if not get_mode(view.identity).check_disruption(view, p)}
+    own = {p.name for p in pools if not preconditions.check_disruption(view, p)}
     if not own:
         return
     for name, estimate in estimate_drift(ctx, held=index_holds(drifted)).items():

@@ -4,10 +4,10 @@ from functools import partial
 from typing import Any
 
 from unmoor.lifecycle.disruption import proposer
-from unmoor.lifecycle.step import Step
 from unmoor.model.state.snapshot import View
 from unmoor.policy.types import build_failure
-from unmoor.policy.verdict import Scope
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Scope
 
 
 def isolate(view: View, run: partial[Step[Any]]) -> Step[Any]:

@@ -1,19 +1,18 @@
 """Cancels the drain of a node on which the move of a pod has timed out."""
 
+from unmoor.drain import decision
+from unmoor.drain.facts.availability import Availability
+from unmoor.drain.facts.successor import Successors
+from unmoor.drain.recovery import stall
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import held_drains
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.pod_moves import decision, stall
-from unmoor.policy.pod_moves.availability import Availability
-from unmoor.policy.pod_moves.successor import Successors
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-)
-from unmoor.policy.verdict import Verdict
-from unmoor.policy.workloads.workload_health import Workload
+from unmoor.steps.verdict import Verdict
 
 
 def find_kept_nodes(view: View, command: Disruption, moment: Moment) -> tuple[Verdict, ...]:

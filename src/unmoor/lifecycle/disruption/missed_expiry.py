@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from unmoor.lifecycle.effects import MetricSample
-from unmoor.lifecycle.step import Step
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import expiry_forecast
+from unmoor.steps.effects import MetricSample
+from unmoor.steps.step import Step
 
 INTERVAL_S = 5 * MINUTE
 """The forecast reads every node and looks days ahead, so most passes skip it."""

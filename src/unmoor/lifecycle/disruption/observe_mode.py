@@ -22,8 +22,26 @@ from typing import Any
 
 import msgspec
 
+from unmoor.drain.recovery import displaced_pods
 from unmoor.lifecycle.disruption.events import phase_status
-from unmoor.lifecycle.effects import (
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model import names
+from unmoor.model.core.meta import Condition, Ref
+from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter import v1alpha5
+from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODES, stored_kind
+from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.modes import get_mode
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.commands import validation
+from unmoor.policy.context.context import DisruptionContext
+from unmoor.policy.context.simulation import SimulationCache
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.modes import observe_mode, preconditions
+from unmoor.policy.types import Candidate, Command
+from unmoor.steps.effects import (
     AnyEffect,
     AssumeConditions,
     Create,
@@ -37,25 +55,7 @@ from unmoor.lifecycle.effects import (
     RecordRanks,
     patch_if_unchanged,
 )
-from unmoor.lifecycle.provisioning import exclusions
-from unmoor.lifecycle.step import Step
-from unmoor.model import names
-from unmoor.model.core.meta import Condition, Ref
-from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, ObservedOutcome
-from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.karpenter import v1alpha5
-from unmoor.model.kinds import DISRUPTIONS, LEASES, NODE_CLAIMS, NODES, stored_kind
-from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
-from unmoor.model.state.observations import QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
-from unmoor.policy.commands import validation
-from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.context.simulation import SimulationCache
-from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.modes import observe_mode
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.types import Candidate, Command
+from unmoor.steps.step import Step
 
 _USD_DIGITS = 6
 """Hides floating-point noise in sums of prices."""
@@ -104,7 +104,7 @@ def _is_responsible(view: View, command: Disruption) -> bool:
     if not view.identity.is_observing or names.OBSERVER in command.metadata.labels:
         return not observe_mode.is_left_to_observer(view, command)
     pools = filter(None, map(view.node_pool, command.spec.node_pools))
-    return not any(get_mode(view.identity).check_disruption(view, pool) for pool in pools)
+    return not any(preconditions.check_disruption(view, pool) for pool in pools)
 
 
 def _withdraw_abandoned(

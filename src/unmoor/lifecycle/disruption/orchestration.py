@@ -20,6 +20,8 @@ from typing import Any, assert_never
 
 import msgspec
 
+from unmoor.drain import decision
+from unmoor.drain.recovery import workload_recovery
 from unmoor.lifecycle.disruption import (
     events,
     kept_nodes,
@@ -60,14 +62,6 @@ from unmoor.lifecycle.disruption.replacements import (
     RecordingReplacements,
     ReplacementsFailed,
 )
-from unmoor.lifecycle.effects import (
-    MetricSample,
-    Patch,
-    patch_if_unchanged,
-    publish,
-    uncordon,
-)
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
     NO_SWITCHOVER,
@@ -90,8 +84,9 @@ from unmoor.policy.cost.savings import (
     record_kept_nodes,
 )
 from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import decision, workload_recovery
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.effects import MetricSample, Patch, patch_if_unchanged, publish, uncordon
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Reason, Verdict
 
 MAX_NODE_EVENTS = 20
 """The limit on node events per step. The Disruption itself lists all nodes."""

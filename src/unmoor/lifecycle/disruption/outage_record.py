@@ -6,13 +6,13 @@ other nodes when those that carry it leave.
 
 from collections.abc import Iterator, Mapping
 
-from unmoor.lifecycle.effects import Patch, patch_metadata
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONE_OUTAGES
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
 from unmoor.policy.health import zone_outage
-from unmoor.policy.modes import ownership
+from unmoor.steps.effects import Patch, patch_metadata
 
 COPIES = 2
 

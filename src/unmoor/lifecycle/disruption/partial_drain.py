@@ -12,23 +12,24 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.evictions import eviction
+from unmoor.drain.evictions.drain_plan import DrainPlan
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.pdbs.pdb_checks import get_pdbs
+from unmoor.drain.recovery import displaced_pods
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.effects import Evict, Patch, patch_if_unchanged
 from unmoor.lifecycle.moves.records import build_for_partial_drain
 from unmoor.lifecycle.rejected_writes import check_rejected_write
-from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination import eviction
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_SCHEDULE, Taint
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands import eviction_check, partial_drains
-from unmoor.policy.drain.drain import DrainPlan, get_pdbs
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Evict, Patch, patch_if_unchanged
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method
 
 MAX_TAINT_DELAY_S = 1.0
 """The time for kube-scheduler to see the taint. It is shorter than for a cordon, because Karpenter

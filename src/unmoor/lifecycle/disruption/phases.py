@@ -24,6 +24,9 @@ from typing import Any, NamedTuple, assert_never
 
 import msgspec
 
+from unmoor.drain.recovery import displaced_pods, stall, workload_recovery
+from unmoor.drain.recovery.workload_recovery import UnrecoveredWorkload
+from unmoor.drain.surges import dry_runs
 from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import events, replacements
@@ -35,8 +38,6 @@ from unmoor.lifecycle.disruption.replacements import (
     ReplacementsFailed,
 )
 from unmoor.lifecycle.provisioning import exclusions
-from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.termination import surge
 from unmoor.model import device_resources, names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
@@ -47,9 +48,11 @@ from unmoor.model.disruption import (
 )
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
+from unmoor.policy import drains
 from unmoor.policy.commands import (
     added_replacements,
     eviction_check,
@@ -71,14 +74,12 @@ from unmoor.policy.methods.registry import (
     launches_at_once,
     revalidate_nodes,
 )
-from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import stall, workload_recovery
-from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.modes import preconditions
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.types import Candidate, CandidateResult, Command
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Reason, Verdict
 
 MAX_CHANGE_ATTEMPTS = 4
 """Bounds the patches that change a plan, since the API server may refuse each of them."""
@@ -259,7 +260,7 @@ def determine_situation(
     # A paused command can still be cancelled, but it does not advance or time out.
     is_progress = isinstance(situation, Transitioning | CreatingReplacements | ReplacementsFailed)
     if is_progress or isinstance(situation, DeletingNodes | TemporarilyBlocked):
-        cause = get_mode(view.identity).check_provisioner(view, moment)
+        cause = preconditions.check_provisioner(view, moment)
         return (
             AwaitingProvisioning(cause)
             if cause and _has_nodes_to_keep(view, command)
@@ -327,8 +328,9 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
         return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     if not nodes:
         return NoCandidatesLeft()
-    if trial := surge.dry_run(
-        view, remaining, get_method(command), memory.phase_started_at, moment
+    has_waited = partial(drains.has_surge_waited, view, moment)
+    if trial := dry_runs.dry_run(
+        view, remaining, get_method(command), memory.phase_started_at, moment, has_waited
     ):
         since = _get_ready_time(memory, moment)
         waiting = AwaitingValidation(since, trial, "trying the patches of its surges")

@@ -10,12 +10,11 @@ from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
 from unmoor.lifecycle.disruption import running_work
 from unmoor.lifecycle.disruption.record import build_create_effect
-from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
 from unmoor.lifecycle.node_claim import disruption_conditions, registration
 from unmoor.lifecycle.provisioning import exclusions
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache
@@ -24,7 +23,6 @@ from unmoor.policy.holds.find import find_holds, find_open_breakers, get_exempt_
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import last_search, waiting
 from unmoor.policy.methods.last_search import LastSearch
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.modes.observe_mode import (
     get_assumed_removed,
     is_any_observed,
@@ -32,7 +30,9 @@ from unmoor.policy.modes.observe_mode import (
 )
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Hold, Method, Reason, Verdict
+from unmoor.steps.effects import AnyEffect, MetricSample, Publish, publish_all
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS, Hold, Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):

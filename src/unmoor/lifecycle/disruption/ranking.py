@@ -7,15 +7,15 @@ delay a command, and a long search does not delay the lifting of a taint.
 from collections.abc import Container
 
 from unmoor.lifecycle.disruption.soft_taint import get_recorded_ranks
-from unmoor.lifecycle.effects import RecordRanks
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
-from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import concurrency
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SimulationCache
 from unmoor.policy.soft_taints.ranks import Ranking, add_waves, is_outdated, rank_nodes
+from unmoor.steps.effects import RecordRanks
+from unmoor.steps.step import Step
 
 
 def rank_if_due(

@@ -12,9 +12,9 @@ from typing import Any
 
 import msgspec
 
+from unmoor.drain.recovery import displaced_pods, workload_recovery
 from unmoor.engine.cluster_state import to_node_claim_name
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
-from unmoor.lifecycle.effects import Create, MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Ref, parse_key
@@ -32,16 +32,15 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.commands.placement_accuracy import NODE_PREFIX
 from unmoor.policy.cost.savings import NodePricer
 from unmoor.policy.drift import rollout
 from unmoor.policy.modes import observe_mode
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.provisioning.reservations import NODE_CLAIM_PREFIX
 from unmoor.policy.schedules import domains
 from unmoor.policy.schedules.rounds import allows_concurrency
 from unmoor.policy.types import MAX_COMMAND_NODES, Command
+from unmoor.steps.effects import Create, MetricSample, Patch, patch_if_unchanged
 
 HASH_CHARS = 10
 MAX_RECORDED_MOVES = 2_000

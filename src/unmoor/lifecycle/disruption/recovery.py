@@ -7,18 +7,18 @@ ready pods. It then becomes ``RecoveredLate``, so that no later failure is blame
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
-from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.drain.recovery import failed_workloads, workload_recovery
+from unmoor.drain.recovery.failed_workloads import FailedWorkload
+from unmoor.drain.workloads import workload_health
 from unmoor.model.disruption import NOT_RECOVERED, RECOVERED_LATE, Disruption
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.methods.registry import get_method
-from unmoor.policy.pod_moves import failed_workloads, workload_recovery
-from unmoor.policy.pod_moves.failed_workloads import FailedWorkload
-from unmoor.policy.verdict import Method, Reason, Verdict
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.effects import MetricSample, Patch, patch_if_unchanged
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_EVENTS_PER_STEP = 20
 

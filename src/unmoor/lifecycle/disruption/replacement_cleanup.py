@@ -9,9 +9,20 @@ Beside Karpenter, a NodeClaim whose node another command is removing is left to 
 
 from typing import Any
 
+from unmoor.drain import pods
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption.drivers import get_driver
-from unmoor.lifecycle.effects import (
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
+from unmoor.model.state.snapshot import View
+from unmoor.policy.context import concurrency
+from unmoor.policy.provisioning import nomination
+from unmoor.steps.effects import (
     AnyEffect,
     MetricSample,
     Patch,
@@ -19,19 +30,8 @@ from unmoor.lifecycle.effects import (
     patch_metadata,
     publish_all,
 )
-from unmoor.lifecycle.step import Step
-from unmoor.model import names
-from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import NODE_CLAIMS, object_ref
-from unmoor.model.moment import Moment
-from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.context import concurrency
-from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.provisioning import nomination
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_NODE_CLAIMS_PER_STEP = 1_000
 MAX_EVENTS_PER_STEP = 20

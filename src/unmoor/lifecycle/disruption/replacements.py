@@ -12,15 +12,15 @@ from typing import Any, assert_never
 
 import msgspec
 
+from unmoor.drain.facts import batches, load_balancers
+from unmoor.drain.workloads import daemon_readiness
 from unmoor.engine.pods import volumes
 from unmoor.lifecycle.disruption import events, record
 from unmoor.lifecycle.disruption.drivers import get_driver
-from unmoor.lifecycle.effects import MarkUnavailable, MetricSample, Publish
 from unmoor.lifecycle.node_claim.launch import truncate_message
 from unmoor.lifecycle.provisioning import create_backoff, exclusions
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.node_claim_template import NodeClaimPurpose
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import device_resources, names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -38,9 +38,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import held_drains
 from unmoor.policy.methods.registry import get_method_spec
-from unmoor.policy.pod_moves import batches, load_balancers
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.workloads import daemon_readiness
+from unmoor.steps.effects import MarkUnavailable, MetricSample, Publish
+from unmoor.steps.step import Step, join, report_step
 
 MAX_CREATES_PER_STEP = 1_000
 MAX_EVENTS_PER_STEP = 20

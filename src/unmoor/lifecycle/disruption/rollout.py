@@ -10,16 +10,16 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.disruption import HEALTH_FAILURES, Health
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.modes import preconditions
+from unmoor.steps.effects import MetricSample, Patch, patch_if_unchanged
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 METRIC = "deprovisioning_rollout_halted"
 STALE_CLASS_METRIC = "deprovisioning_node_class_stale"
@@ -50,7 +50,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
     ]
     verdicts = []
     for pool in view.sorted(NODE_POOLS):
-        is_own = not get_mode(view.identity).check_disruption(view, pool)
+        is_own = not preconditions.check_disruption(view, pool)
         is_stale = is_own and bool(rollout.explain_stale_node_class(view, pool))
         metrics.append(
             MetricSample(STALE_CLASS_METRIC, {"provisioner": pool.name}, float(is_stale))

@@ -3,14 +3,14 @@
 from typing import Any
 
 from unmoor.lifecycle.disruption.running_work import MAX_WRITES_PER_PASS
-from unmoor.lifecycle.effects import AnyEffect, Publish, patch_metadata
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import deadlines
+from unmoor.steps.effects import AnyEffect, Publish, patch_metadata
+from unmoor.steps.step import Step
 
 
 def reconcile(view: View, moment: Moment) -> Step[Any]:

@@ -4,21 +4,13 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec
 
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    MetricSample,
-    Patch,
-    Publish,
-    patch_if_unchanged,
-    patch_metadata,
-)
+from unmoor.drain import pods
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.model.kinds import object_ref
-from unmoor.policy import pods
+from unmoor.policy import max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_verdicts
 from unmoor.policy.holds.types import HoldContext
@@ -28,7 +20,15 @@ from unmoor.policy.methods.waiting import WaitingNode
 from unmoor.policy.schedules import drain_timing
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import EVENTUAL_METHODS, Reason, Verdict
+from unmoor.steps.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    Publish,
+    patch_if_unchanged,
+    patch_metadata,
+)
+from unmoor.steps.verdict import EVENTUAL_METHODS, Reason, Verdict
 
 MAX_WRITES_PER_PASS = 50
 

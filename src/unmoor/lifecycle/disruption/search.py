@@ -22,7 +22,6 @@ from unmoor.lifecycle.disruption import (
 )
 from unmoor.lifecycle.disruption.isolation import isolate
 from unmoor.lifecycle.disruption.ranking import rank_if_due
-from unmoor.lifecycle.step import Step, join
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -34,7 +33,8 @@ from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.soft_taints.ranks import Ranking
-from unmoor.policy.verdict import Reason
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import Reason
 
 
 class Memory(msgspec.Struct, frozen=True):

@@ -16,8 +16,8 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import MetricSample, Patch, Publish, patch_if_unchanged
-from unmoor.lifecycle.step import Step
+from unmoor.drain.workloads.workload_health import get_workload
+from unmoor.drain.workloads.workload_health.replicas import list_replicas
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
@@ -36,8 +36,8 @@ from unmoor.policy.context import concurrency
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.health import zone_outage
 from unmoor.policy.soft_taints import lifting, ranks
-from unmoor.policy.workloads.workload_health import get_workload
-from unmoor.policy.workloads.workload_health.replicas import list_replicas
+from unmoor.steps.effects import MetricSample, Patch, Publish, patch_if_unchanged
+from unmoor.steps.step import Step
 
 MAX_WRITES_PER_STEP = 50
 MAX_WRITES_PER_HOUR = 4

@@ -8,17 +8,18 @@ from datetime import datetime
 
 import msgspec
 
+from unmoor.drain.facts import move_clock
+from unmoor.drain.recovery import stall, workload_recovery
 from unmoor.lifecycle.disruption import events
 from unmoor.lifecycle.disruption.phases import Memory
-from unmoor.lifecycle.effects import Patch, patch_if_unchanged
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.config.settings import STALL_TIMEOUT
 from unmoor.model.disruption import Disruption, Stall, StallReason
 from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes
-from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves import move_clock, stall, workload_recovery
+from unmoor.steps.effects import Patch, patch_if_unchanged
+from unmoor.steps.step import Step, join, report_step
 
 
 def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:

@@ -8,18 +8,19 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from itertools import islice
 
-from unmoor.lifecycle.effects import Observe, Patch, Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import instance_id
 from unmoor.model.kinds import NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import observe_mode, ownership
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import observe_mode, preconditions
 from unmoor.policy.repair import node_health
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Observe, Patch, Publish
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method
 
 POLL_INTERVAL_S = 60.0
 REPORT_INTERVAL_S = 600.0
@@ -82,7 +83,7 @@ def _list_pools(view: View) -> list[str]:
         pool.name
         for pool in view.sorted(NODE_POOLS)
         if node_health.is_enabled(pool)
-        and not get_mode(view.identity).check_disruption(view, pool)
+        and not preconditions.check_disruption(view, pool)
         and not observe_mode.get_observe_reason(view, Method.REPAIR, pool)
     ]
 

@@ -6,18 +6,18 @@ time of the request is stored in the same patch, so that its timeout survives a 
 
 from typing import Any
 
-from unmoor.lifecycle.effects import AnyEffect, Publish, patch_if_unchanged
-from unmoor.lifecycle.step import Step
+from unmoor.drain.pdbs import leaders
+from unmoor.drain.recovery import stall
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import leaders
 from unmoor.policy.holds import held_drains, switchover
-from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves import stall
+from unmoor.steps.effects import AnyEffect, Publish, patch_if_unchanged
+from unmoor.steps.step import Step
 
 
 def request(view: View, command: Disruption, moment: Moment) -> Step[Any]:

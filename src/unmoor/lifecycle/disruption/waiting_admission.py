@@ -15,17 +15,17 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.lifecycle.disruption.running_work import patch_taints
-from unmoor.lifecycle.effects import Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.workload import DaemonSet
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
 from unmoor.policy.jobs import waiting_taint
-from unmoor.policy.modes import ownership
+from unmoor.steps.effects import Publish
+from unmoor.steps.step import Step
 
 ADMISSION_TIMEOUT_S = 60.0
 """How long a missing pod is awaited. It is short, since other pods can land on the node too."""

@@ -9,7 +9,20 @@ from functools import reduce
 
 import msgspec
 
-from unmoor.lifecycle.effects import (
+from unmoor.drain.facts import voluntary_drain
+from unmoor.lifecycle.instance_status import proves_absence, report_ended_instance
+from unmoor.lifecycle.rejected_writes import check_rejected_write
+from unmoor.model import names
+from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
+from unmoor.model.cloudprovider.types import InstanceState, OfferingName
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import CONFIG_MAPS, NODE_CLAIMS, object_ref
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.ownership import is_managed_node_claim
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import launch_failures, offerings
+from unmoor.steps.effects import (
     Acknowledge,
     Delete,
     MarkUnavailable,
@@ -18,21 +31,8 @@ from unmoor.lifecycle.effects import (
     Patch,
     publish,
 )
-from unmoor.lifecycle.instance_status import proves_absence, report_ended_instance
-from unmoor.lifecycle.rejected_writes import check_rejected_write
-from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model import names
-from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
-from unmoor.model.cloudprovider.types import InstanceState, OfferingName
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import CONFIG_MAPS, NODE_CLAIMS, object_ref
-from unmoor.model.moment import Moment, rfc3339
-from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import voluntary_drain
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.provisioning import launch_failures, offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
 """How long a notice for an unknown instance is kept, in case a launching NodeClaim turns out to own

@@ -3,12 +3,12 @@
 Each notice enters the view as an observation and enqueues the interruption controller.
 """
 
-from unmoor.lifecycle.effects import Observe, Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Observe, Publish
+from unmoor.steps.step import Step
 
 BACKLOG_RECEIVES = 4
 """Concurrent receives while messages keep coming."""

@@ -1,7 +1,7 @@
 """Describes why a node is drained, for the owners of its pods."""
 
-from typing import NamedTuple
-
+from unmoor.drain.evictions.move_records import MoveCause
+from unmoor.drain.facts import voluntary_drain
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, PartialDrain
@@ -11,18 +11,8 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.command_reasons import describe_condition
-from unmoor.policy.drain import voluntary_drain
 from unmoor.policy.drift.static import get_node_class
-from unmoor.policy.verdict import Method
-
-
-class MoveCause(NamedTuple):
-    """The fields of a ``MoveRecord`` that all pods of a drain share."""
-
-    method: str
-    text: str
-    command: str = ""
-
+from unmoor.steps.verdict import Method
 
 MANUAL = MoveCause(Method.DRAIN, "a user ran unmoor drain")
 

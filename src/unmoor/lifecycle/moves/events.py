@@ -7,13 +7,13 @@ The pod's event also has the whole record in an annotation, from which ``history
 
 import msgspec
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.cluster import Event
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import PODS
 from unmoor.model.message import join_clauses
 from unmoor.model.move_record import MoveKind, MoveRecord
+from unmoor.steps.effects import Publish
 
 POD_MOVED = "PodMoved"
 POD_REASONS = {

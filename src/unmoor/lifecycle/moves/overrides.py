@@ -2,23 +2,27 @@
 
 from collections.abc import Iterable, Iterator
 
+from unmoor.drain.clients import waits
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.evictions.move_records import FLOOR
+from unmoor.drain.facts.pod_protection import get_pod_protection
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.model import names
 from unmoor.model.config.settings import MAX_WAIT
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline, waits
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.holds.deadline_overrides import is_kept_by_pdbs
 from unmoor.policy.jobs.running_work import RunningWork
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.schedules import pod_windows
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
-FLOOR = "availability floor"
 GRACE_PERIOD = "grace period"
 RUNNING_WORK = "running work"
 _FLOOR_REASONS = frozenset({Reason.LAST_REPLICA_TIMEOUT, Reason.MAX_UNAVAILABLE})
@@ -43,8 +47,8 @@ class Overrides:
         ``grace_s`` is the grace period that the request sets, if it sets one.
         """
         view, moment = self._view, self._moment
-        pdbs = drain.get_pdbs(view, pod)
-        is_bypassed = is_deleted and drain.is_blocked_by_pdbs(pod, pdbs)
+        pdbs = pdb_checks.get_pdbs(view, pod)
+        is_bypassed = is_deleted and pdb_checks.is_blocked_by_pdbs(pod, pdbs)
         # At a rollout's deadline, a surge also gets a pod past a PDB that forbids every eviction.
         if is_bypassed or (self._is_enforced and is_kept_by_pdbs(view, pod, moment)):
             yield from (f"PDB {pdb.name}" for pdb in pdbs)
@@ -60,7 +64,9 @@ class Overrides:
         if any(v.reason in _FLOOR_REASONS and not v.is_blocking for v in about_pod):
             yield FLOOR
         left_s = self._deadline.get_remaining_s(moment.wall)
-        is_cut_off = left_s is not None and pod.grace_s > max(left_s, 0) + drain.DEADLINE_SLACK_S
+        is_cut_off = (
+            left_s is not None and pod.grace_s > max(left_s, 0) + drain_plan.DEADLINE_SLACK_S
+        )
         if is_cut_off or (grace_s is not None and grace_s < pod.grace_s):
             yield GRACE_PERIOD
 

@@ -9,13 +9,13 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Patch, patch_if_unchanged
-from unmoor.lifecycle.step import Step
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.move_record import MAX_STORED_BYTES, MoveRecord, StoredMoves
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import Patch, patch_if_unchanged
+from unmoor.steps.step import Step
 
 WRITE_INTERVAL_S = 2.0
 MAX_OBJECT_BYTES = 1024 * 1024

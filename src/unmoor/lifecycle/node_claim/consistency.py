@@ -8,19 +8,19 @@ from collections.abc import Callable
 
 import msgspec
 
-from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish
-from unmoor.lifecycle.step import Step
+from unmoor.drain import pods
+from unmoor.drain.pdbs.pdb_checks import describe_pdb_block, get_pdbs, is_pdb_exhausted
 from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.drain.drain import describe_pdb_block, get_pdbs, is_pdb_exhausted
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import AnyEffect, MetricSample, publish
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MIN_CAPACITY_RATIO = 0.9
 """A node with less than this share of its NodeClaim's capacity is reported."""

@@ -8,22 +8,22 @@ from typing import assert_never
 
 import msgspec
 
-from unmoor.lifecycle.effects import MarkUnavailable, add_finalizer, owner_reference, set_owners
 from unmoor.lifecycle.node_claim import deletion, launch, missing_node, registration
 from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state.managed_by import explain_unmanaged_node_claim, has_managed_by_annotation
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import explain_unmanaged_node_claim, has_managed_by_annotation
-from unmoor.policy.modes.ownership import is_managed_node_claim
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.offerings import RegistrationFailure
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import MarkUnavailable, add_finalizer, owner_reference, set_owners
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):

@@ -14,7 +14,17 @@ from typing import Any, assert_never
 import msgspec
 
 from unmoor.lifecycle import gone_nodes, instance_status, live_reads
-from unmoor.lifecycle.effects import (
+from unmoor.lifecycle.node_claim.launch import may_have_launched
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODES, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.managed_by import has_managed_by_annotation, is_managed_scheme
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.ownership import is_managed_node_claim
+from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import (
     Observe,
     Patch,
     Terminate,
@@ -24,18 +34,8 @@ from unmoor.lifecycle.effects import (
     remove_finalizer,
     set_owners,
 )
-from unmoor.lifecycle.node_claim.launch import may_have_launched
-from unmoor.lifecycle.step import Step, report_step
-from unmoor.model import names
-from unmoor.model.core.node import Node
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import NODES, object_ref
-from unmoor.model.moment import Moment
-from unmoor.model.state.observations import ProblemKind, QueryKind
-from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import has_managed_by_annotation, is_managed_scheme
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 class InstanceShared(msgspec.Struct, frozen=True):

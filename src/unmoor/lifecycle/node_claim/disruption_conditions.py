@@ -12,15 +12,8 @@ from typing import Any
 
 import msgspec
 
+from unmoor.drain import pods
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import (
-    MetricSample,
-    Observe,
-    Patch,
-    patch_if_unchanged,
-    patch_metadata,
-)
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.meta import Condition, with_annotations
 from unmoor.model.duration import format_duration
@@ -38,8 +31,8 @@ from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.ownership import is_managed_node, is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
 from unmoor.policy.drift.static import (
     find_inherited_drift,
@@ -48,8 +41,9 @@ from unmoor.policy.drift.static import (
 )
 from unmoor.policy.expiration import expiry
 from unmoor.policy.modes import observe_mode
-from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.provisioning import nomination
+from unmoor.steps.effects import MetricSample, Observe, Patch, patch_if_unchanged, patch_metadata
+from unmoor.steps.step import Step
 
 ANNOTATION_VALUES = {
     CLAIM_EXPIRED: names.DISRUPTION_EXPIRED,

@@ -17,7 +17,6 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import gone_nodes, live_reads
-from unmoor.lifecycle.effects import AnyEffect, Observe, Terminate, adopt, delete_node, publish_all
 from unmoor.lifecycle.instance_status import (
     is_missing_but_alive,
     is_terminating_or_gone,
@@ -27,7 +26,6 @@ from unmoor.lifecycle.instance_status import (
     termination_retry_at,
 )
 from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
-from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
@@ -35,12 +33,14 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
 from unmoor.model.kinds import NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.managed_by import is_managed_scheme
 from unmoor.model.state.observations import Observation, Problem, QueryKind
+from unmoor.model.state.ownership import is_managed_node, is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import is_managed_scheme
-from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 from unmoor.policy.node_heartbeat import find_liveness_evidence
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import AnyEffect, Observe, Terminate, adopt, delete_node, publish_all
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_SUSPECTS_PER_STEP = 1_000
 MAX_EFFECTS_PER_BATCH = 2_000

@@ -17,17 +17,6 @@ import msgspec
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import conditions, instance_status
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    Launch,
-    MetricSample,
-    Observe,
-    Patch,
-    delete_if_unchanged,
-    patch_metadata,
-    publish,
-)
-from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.core import taint
@@ -43,7 +32,18 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.validation import ErrorList
 from unmoor.policy import node_heartbeat
 from unmoor.policy.provisioning import launch_failures, offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import (
+    AnyEffect,
+    Launch,
+    MetricSample,
+    Observe,
+    Patch,
+    delete_if_unchanged,
+    patch_metadata,
+    publish,
+)
+from unmoor.steps.step import Step, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_MESSAGE_CHARS = 300
 """Cloud errors can be very long."""

@@ -6,12 +6,12 @@ name is left over from a deleted node.
 
 from typing import Any
 
-from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.kinds import LEASES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.effects import MetricSample, delete_if_unchanged
+from unmoor.steps.step import Step
 
 
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:

@@ -13,12 +13,12 @@ import msgspec
 
 from unmoor.lifecycle import instance_status, live_reads
 from unmoor.lifecycle.node_claim.launch import delete_failed_node_claim
-from unmoor.lifecycle.step import Step, report_step
 from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED, NodeClaim
 from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def needs_recovery(view: View, node_claim: NodeClaim) -> bool:

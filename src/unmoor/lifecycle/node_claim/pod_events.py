@@ -9,13 +9,13 @@ from datetime import datetime
 import msgspec
 
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.step import Step
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import CLAIM_CONSOLIDATABLE, NodeClaim
 from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.do_not_disrupt import get_last_pod_event
-from unmoor.policy.modes.ownership import is_managed_node_claim
+from unmoor.policy.do_not_disrupt import get_last_pod_event
+from unmoor.steps.step import Step
 
 MIN_WRITE_INTERVAL_S = 10.0
 """An event this soon after the recorded one is written when the interval has passed."""

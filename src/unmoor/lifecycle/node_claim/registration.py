@@ -14,15 +14,6 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import (
-    MetricSample,
-    Patch,
-    owner_reference,
-    patch_if_unchanged,
-    set_labels,
-    set_owners,
-)
-from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names, resources
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Condition, OwnerReference, parse_key
@@ -34,8 +25,17 @@ from unmoor.model.kinds import NODE_CLAIMS, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state import extended_resources
+from unmoor.model.state.ownership import is_managed_node, is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
+from unmoor.steps.effects import (
+    MetricSample,
+    Patch,
+    owner_reference,
+    patch_if_unchanged,
+    set_labels,
+    set_owners,
+)
+from unmoor.steps.step import Step
 
 NOT_LAUNCHED = "NotLaunched"
 NODE_NOT_FOUND = "NodeNotFound"

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from unmoor.drain.deadlines import reclaim
 from unmoor.engine.cluster_state import ClusterState, to_node_claim_name
 from unmoor.engine.results import NewNodeClaim, SchedulingResult
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.effects import Create, MetricSample, Nominate, publish_all
 from unmoor.lifecycle.provisioning import (
     create_backoff,
     events,
@@ -24,7 +24,6 @@ from unmoor.lifecycle.provisioning import (
 )
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.events import CreatedCounts, ProvisioningResult, PublishedEvents
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Key, Ref
@@ -32,12 +31,13 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import reclaim
 from unmoor.policy.provisioning import nomination, offerings, pending_pods, pool_rules
 from unmoor.policy.provisioning.offerings import ObservedInstanceTypes
 from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import Reservations, is_blocked_by_pods
 from unmoor.policy.rescheduling import eviction_order
+from unmoor.steps.effects import Create, MetricSample, Nominate, publish_all
+from unmoor.steps.step import Step, join, report_step
 
 MAX_CREATES_PER_STEP = 3_000
 URGENT = -math.inf

@@ -14,7 +14,7 @@ from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref, served_as
 from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 class CreateBackoff(msgspec.Struct, frozen=True):

@@ -14,7 +14,6 @@ import msgspec
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, UNRESOLVABLE, Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
-from unmoor.lifecycle.effects import Publish, publish
 from unmoor.lifecycle.provisioning.node_claim_template import format_to_evict
 from unmoor.model import device_resources, names
 from unmoor.model.core import taint
@@ -28,7 +27,8 @@ from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.provisioning.pending_pods import PendingPods
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Publish, publish
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NOMINATED = "Nominated"
 FAILED_SCHEDULING = "FailedScheduling"

@@ -19,7 +19,7 @@ from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds import zonal_shift
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import preconditions
 from unmoor.policy.provisioning import launch_failures, offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_node_pool_backoffs
 
@@ -64,9 +64,10 @@ def _node_pool_holds(
             create_backoff.describe_rejection(backoff, f"its {terms.claim_kind}s"),
             allows_probe=moment.mono >= backoff.until,
         )
-    mode = get_mode(view.identity)
     for node_pool in view.sorted(NODE_POOLS):
-        if message := mode.check_launch(view, node_pool) or _describe_exceeded_limits(node_pool):
+        if message := preconditions.check_launch(view, node_pool) or _describe_exceeded_limits(
+            node_pool
+        ):
             holds[node_pool.name] = NodePoolHold(message)
         hold = _hold_after_failed_launches(view, node_pool, moment)
         if hold is not None and not (hold.allows_probe and node_pool.name in holds):

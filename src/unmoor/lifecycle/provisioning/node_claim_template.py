@@ -15,7 +15,6 @@ import msgspec
 
 from unmoor.engine.results import NewNodeClaim
 from unmoor.engine.scheduling.nodes import pick_label_value
-from unmoor.lifecycle.effects import Create, MetricSample, owner_reference
 from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Key
@@ -32,6 +31,7 @@ from unmoor.model.kinds import NODE_CLAIMS, PODS, object_ref, served_as, to_wire
 from unmoor.model.requirement import IN
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
+from unmoor.steps.effects import Create, MetricSample, owner_reference
 
 HASH_CHARS = 10
 MAX_PREFIX_CHARS = 200

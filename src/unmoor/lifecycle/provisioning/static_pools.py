@@ -9,25 +9,26 @@ No disruption budget applies to a lower number of replicas.
 
 import msgspec
 
+from unmoor.drain.facts import pod_protection
 from unmoor.engine.cluster_state import STATIC_HOLD
 from unmoor.engine.node_classes import has_foreign_class
 from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.effects import Create, MetricSample, delete_if_unchanged
 from unmoor.lifecycle.provisioning import exclusions, node_claim_template
 from unmoor.lifecycle.provisioning.node_claim_template import STATIC_REASON
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import do_not_disrupt, pod_protection
-from unmoor.policy.modes.ownership import is_managed_node_claim
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.replacement.static_replacement import build_empty_node_claim
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Create, MetricSample, delete_if_unchanged
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_CHANGES_PER_STEP = 100
 

@@ -7,8 +7,6 @@ out-of-service taint.
 
 import msgspec
 
-from unmoor.lifecycle.effects import MetricSample, publish_all
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.node import Node
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
@@ -19,7 +17,9 @@ from unmoor.policy.shutdown.non_graceful import (
     is_mounted,
 )
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import MetricSample, publish_all
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 UNMOUNT_S = 30.0
 """The minimum time between a volume losing its pod and a warning. A kubelet reports an unmount

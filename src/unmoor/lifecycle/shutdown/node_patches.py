@@ -9,7 +9,6 @@ from datetime import datetime
 
 import msgspec
 
-from unmoor.lifecycle.effects import Patch, cordon, patch_if_unchanged, patch_metadata
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON, find_condition
@@ -17,6 +16,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import exponential_delay_s, rfc3339
 from unmoor.policy.shutdown import status
+from unmoor.steps.effects import Patch, cordon, patch_if_unchanged, patch_metadata
 
 CONDITION = "ShuttingDown"
 TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)

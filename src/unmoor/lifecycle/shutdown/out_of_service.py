@@ -19,10 +19,7 @@ power state of a Ready node is never queried.
 
 import msgspec
 
-from unmoor.lifecycle import event_dedupe
-from unmoor.lifecycle.effects import Publish, patch_if_unchanged
 from unmoor.lifecycle.shutdown import node_patches, tainting
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
@@ -36,7 +33,10 @@ from unmoor.policy.shutdown.non_graceful import (
     describe_next_steps,
     get_lost_node_status,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps import event_dedupe
+from unmoor.steps.effects import Publish, patch_if_unchanged
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 _REMOVAL_MESSAGES = {
     "recovered": "its kubelet is back, and its old pods and volumes are gone",

@@ -8,16 +8,16 @@ Bare pods are never deleted, as nothing else holds their spec; nor are pods with
 a Job has not counted yet.
 """
 
-from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
-from unmoor.lifecycle.step import Step
 from unmoor.model.config.settings import observes_everything
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Job
 from unmoor.model.kinds import JOBS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import pause
 from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
+from unmoor.steps.effects import MetricSample, delete_if_unchanged
+from unmoor.steps.step import Step
 
 MAX_DELETIONS_PER_STEP = 100
 

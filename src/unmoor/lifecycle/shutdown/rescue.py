@@ -13,7 +13,6 @@ from typing import Literal
 
 import msgspec
 
-from unmoor.lifecycle.effects import AnyEffect
 from unmoor.lifecycle.shutdown import tainting
 from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
@@ -28,6 +27,7 @@ from unmoor.policy.shutdown.non_graceful import (
     format_items,
     get_lost_node_status,
 )
+from unmoor.steps.effects import AnyEffect
 
 _LEASE_RENEWING = "the kubelet renews its Lease, so the machine is running"
 _LEASE_RECENT = f"its Lease was renewed less than {power_state.LEASE_DURATION_S:g} s ago"

@@ -10,8 +10,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from unmoor.lifecycle.effects import MetricSample, Observe, Patch, patch_if_unchanged
-from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_EXECUTE, Taint
@@ -21,6 +19,8 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown import power_state
 from unmoor.policy.shutdown.non_graceful import get_lost_node_status
 from unmoor.policy.shutdown.out_of_service_taint import TAINT, TaintRecord
+from unmoor.steps.effects import MetricSample, Observe, Patch, patch_if_unchanged
+from unmoor.steps.step import Step
 
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
 BACKOFF_RATIO = 0.02

@@ -14,17 +14,6 @@ from msgspec.structs import replace
 
 from unmoor.engine.node_classes import find_launch_problem
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import (
-    Observe,
-    Patch,
-    add_finalizer,
-    encode_conditions,
-    patch_if_unchanged,
-    patch_metadata,
-    remove_finalizer,
-    with_condition,
-)
-from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Condition
 from unmoor.model.karpenter.api import KarpenterApi
@@ -42,10 +31,21 @@ from unmoor.model.karpenter.node_class import NodeClass, validate
 from unmoor.model.kinds import NODE_CLAIMS, NODE_CLASSES, NODE_POOLS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
+from unmoor.model.state.ownership import is_managed_node_claim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import get_node_class
-from unmoor.policy.modes.ownership import is_managed_node_claim
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import (
+    Observe,
+    Patch,
+    add_finalizer,
+    encode_conditions,
+    patch_if_unchanged,
+    patch_metadata,
+    remove_finalizer,
+    with_condition,
+)
+from unmoor.steps.step import Step, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10
 VALIDATION_SUCCEEDED = "ValidationSucceeded"

@@ -20,18 +20,7 @@ from unmoor.engine.limits import compute_remaining
 from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.scheduling import diagnosis
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import (
-    AnyEffect,
-    MetricSample,
-    Publish,
-    patch_metadata,
-    publish_all,
-    set_conditions,
-    with_condition,
-)
-from unmoor.lifecycle.event_dedupe import deduplicate
 from unmoor.lifecycle.status.node_class import VALIDATION_SUCCEEDED
-from unmoor.lifecycle.step import Step
 from unmoor.model import device_resources, names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Condition
@@ -58,7 +47,18 @@ from unmoor.policy.drift.static import get_node_class, get_template_name
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.resource_usage import NodePoolUsage, compute_usage
 from unmoor.policy.schedules import annotation_errors
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import (
+    AnyEffect,
+    MetricSample,
+    Publish,
+    patch_metadata,
+    publish_all,
+    set_conditions,
+    with_condition,
+)
+from unmoor.steps.event_dedupe import deduplicate
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10
 """At most this many errors get an event each. One more event counts the others."""

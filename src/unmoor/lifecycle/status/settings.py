@@ -5,8 +5,6 @@ The last valid value stays in effect. The circuit breaker ``invalid-settings`` s
 
 from typing import Any
 
-from unmoor.lifecycle.effects import publish_all
-from unmoor.lifecycle.step import Step
 from unmoor.model.config import settings
 from unmoor.model.core.meta import Key
 from unmoor.model.kinds import CONFIG_MAPS, object_ref
@@ -14,7 +12,9 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import bill
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import publish_all
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_ERRORS = 10
 INSTANCE_TYPES_POLL_S = 60.0

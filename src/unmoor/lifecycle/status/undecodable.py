@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from unmoor.lifecycle.step import Step, report_step
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.ignored_fields import (
     describe_ignored_values,
@@ -26,9 +25,10 @@ from unmoor.model.kinds import (
     served_as,
 )
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.step import Step, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, NODE_OVERLAYS)
 """Built-in kinds are omitted: their owners would not look for unmoor's events."""

@@ -7,18 +7,18 @@ is announced once their workloads can spare all that remain.
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Patch, announce_drain, patch_if_unchanged
-from unmoor.lifecycle.step import Step
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.evictions.eviction import Memory
 from unmoor.lifecycle.termination.drain_options import DrainOptions
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain
 from unmoor.policy.holds import held_drains
-from unmoor.policy.verdict import Method
+from unmoor.steps.effects import Patch, announce_drain, patch_if_unchanged
+from unmoor.steps.step import Step
+from unmoor.steps.verdict import Method
 
 
 def begin_drain(view: View, command: Disruption, node: Node) -> tuple[Patch, ...]:

@@ -14,25 +14,11 @@ from typing import assert_never
 
 import msgspec
 
-from unmoor.lifecycle import event_dedupe, gone_nodes, instance_status
-from unmoor.lifecycle.effects import (
-    Delete,
-    MetricSample,
-    Observe,
-    Patch,
-    Terminate,
-    cordon,
-    publish,
-    remove_finalizer,
-)
-from unmoor.lifecycle.step import Step, join
-from unmoor.lifecycle.termination import (
-    announcement,
-    drain,
-    node_phase,
-    surge_undo,
-)
-from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
+from unmoor.drain.evictions.eviction import Memory, memory_for_node
+from unmoor.drain.facts import voluntary_drain
+from unmoor.drain.surges import undo_steps
+from unmoor.lifecycle import gone_nodes, instance_status
+from unmoor.lifecycle.termination import announcement, drain, node_phase
 from unmoor.lifecycle.termination.node_phase import (
     AwaitingDetach,
     AwaitingOutOfService,
@@ -50,25 +36,33 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.managed_by import is_managed_scheme
 from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.ownership import explain_unmanaged_node, is_managed_node_claim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import eviction_check
-from unmoor.policy.drain import voluntary_drain
 from unmoor.policy.holds import held_drains
-from unmoor.policy.modes.managed_by import is_managed_scheme
-from unmoor.policy.modes.ownership import (
-    explain_unmanaged_node,
-    is_managed_node_claim,
-)
 from unmoor.policy.node_heartbeat import find_liveness_evidence
 from unmoor.policy.shutdown.non_graceful import format_items
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps import event_dedupe
+from unmoor.steps.effects import (
+    Delete,
+    MetricSample,
+    Observe,
+    Patch,
+    Terminate,
+    cordon,
+    publish,
+    remove_finalizer,
+)
+from unmoor.steps.step import Step, join
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     step = _reconcile_phase(view, key, memory, moment)
     node = view.node(key)
-    return step if node is None else join(step, surge_undo.undo_abandoned(view, node, moment))
+    return step if node is None else join(step, undo_steps.undo_abandoned(view, node, moment))
 
 
 def _drain_before_deletion(

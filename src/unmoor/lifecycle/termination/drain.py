@@ -14,21 +14,17 @@ from typing import assert_never
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle import event_dedupe, live_reads
-from unmoor.lifecycle.effects import cordon, publish_all
+from unmoor.drain.clients import stored_waits, waits
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.deadlines.forced_drain import MAX_GRACE_SHARE
+from unmoor.drain.evictions import events, eviction, move_records, pod_deletions
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import dry_runs, manual_second_surges
+from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.moves import causes
 from unmoor.lifecycle.rejected_writes import check_rejected_write
-from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination import (
-    drain_phase,
-    events,
-    eviction,
-    manual_second_surges,
-    pod_deletions,
-    pod_selection,
-    stored_waits,
-    surge,
-)
+from unmoor.lifecycle.termination import drain_phase, pod_selection, repair_deletions
 from unmoor.lifecycle.termination.drain_options import DrainOptions, describe_moves, missing_labels
 from unmoor.lifecycle.termination.drain_phase import (
     AwaitingLoadBalancers,
@@ -37,17 +33,17 @@ from unmoor.lifecycle.termination.drain_phase import (
     Drained,
     Evicting,
 )
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, unready_pods, waits
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
-from unmoor.policy.verdict import Method, Verdict
+from unmoor.policy import unready_pods
+from unmoor.steps import event_dedupe
+from unmoor.steps.effects import cordon, publish_all
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Verdict
 
 
 class DrainProgress(msgspec.Struct, frozen=True):
@@ -194,11 +190,15 @@ def _evict(
 
     deleted = () if options.postpones_deletions else plan.to_force_delete
     memory = replace(memory, deleted_uids=frozenset(pod.uid for pod in deleted))
-    deletions = pod_deletions.list_for_deadline(options, plan, moment)
+    deletions = (
+        []
+        if options.postpones_deletions
+        else pod_deletions.list_for_deadline(options.deadline, options.method, plan, moment)
+    )
     if not deletions:
-        deletions = pod_deletions.list_for_repair(view, node, options, memory, moment)
+        deletions = repair_deletions.delete(view, node, options.method, selection.unready)
 
-    pdbs = {pod.uid: drain.get_pdbs(view, pod) for pod in plan.to_evict}
+    pdbs = {pod.uid: pdb_checks.get_pdbs(view, pod) for pod in plan.to_evict}
     evictions = eviction.evict_due(view, plan, pdbs, memory, moment)
 
     idle_s = moment.mono - memory.progressed_at
@@ -240,7 +240,7 @@ def manual_drain_step(
     *,
     purpose: str = "",
     surges: bool = False,
-    cause: causes.MoveCause = causes.MANUAL,
+    cause: move_records.MoveCause = causes.MANUAL,
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
     if moved is not None and deadline.length_s is not None:
         deadline = replace(deadline, max_grace_s=deadline.length_s * MAX_GRACE_SHARE)
@@ -254,7 +254,7 @@ def manual_drain_step(
             return Step()
         memory = eviction.memory_for_node(node, memory, moment)
         nodes = [node] if surges else []
-        if trial := surge.dry_run(view, nodes, options.method, memory.started_at, moment):
+        if trial := dry_runs.dry_run(view, nodes, options.method, memory.started_at, moment):
             return join(trial, Step(memory=memory))
         progress = reconcile(view, node, options, memory, moment)
         confirmed = confirm(view, node, options.method, progress, moment).step

@@ -1,9 +1,14 @@
 """The ways in which the drains of a termination, a command and ``unmoor drain`` differ."""
 
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.evictions import move_records
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.evictions.returning_pods import ReturningPods
 from unmoor.lifecycle.moves import causes
 from unmoor.lifecycle.moves.overrides import Overrides
 from unmoor.lifecycle.moves.records import DrainRecords
@@ -12,8 +17,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.verdict import Method, Verdict
+from unmoor.policy import drains
+from unmoor.steps.verdict import Method, Verdict
 
 
 class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,7 +31,7 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
     purpose: str = ""
     """The disruption method of such a drain."""
-    cause: causes.MoveCause = causes.MANUAL
+    cause: move_records.MoveCause = causes.MANUAL
     """What the records of the moved pods say, if the drain is not the controller's."""
     surges: bool = False
     """Pods may surge although the drain has no Disruption."""
@@ -61,3 +66,10 @@ def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
     if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
         return {}
     return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
+
+
+def find_returning_pods(
+    view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
+) -> ReturningPods:
+    get_wait_end = partial(drains.get_returning_pods_end, view, node, moment)
+    return ReturningPods(view, node, options.deadline, memory, moment, get_wait_end)

@@ -3,12 +3,20 @@
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import reclaim
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.evictions.drain_plan import DrainPlan
+from unmoor.drain.evictions.eviction import Memory
+from unmoor.drain.facts import voluntary_drain
+from unmoor.drain.pods import StuckPodTimeouts, get_stuck_timeouts
 from unmoor.lifecycle.termination import (
     held_pods,
 )
-from unmoor.lifecycle.termination.drain_options import DrainOptions, missing_labels
-from unmoor.lifecycle.termination.eviction import Memory
-from unmoor.lifecycle.termination.returning_pods import ReturningPods
+from unmoor.lifecycle.termination.drain_options import (
+    DrainOptions,
+    find_returning_pods,
+    missing_labels,
+)
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
@@ -16,10 +24,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, reclaim, unready_pods, voluntary_drain
-from unmoor.policy.drain.drain import DrainPlan
-from unmoor.policy.pods import StuckPodTimeouts, get_stuck_timeouts
-from unmoor.policy.verdict import Method
+from unmoor.policy import unready_pods
+from unmoor.steps.verdict import Method
 
 
 class Cordoning(msgspec.Struct, frozen=True):
@@ -65,13 +71,13 @@ def determine_phase(
     if _needs_cordon(node, options):
         return Cordoning()
 
-    returning_pods = ReturningPods(view, node, options.deadline, memory, moment)
+    returning_pods = find_returning_pods(view, node, options, memory, moment)
     skipped = returning_pods.find_skipped() | _find_tolerating(view, node)
     going_last = returning_pods.uids
     if unready_pods.is_being_repaired(view, node):
         going_last |= unready_pods.find_deletable_now(view, node, moment)
     stuck_timeout_s = view.settings.timing.stuck_terminating_timeout_s
-    plan = drain.plan_drain(
+    plan = drain_plan.plan_drain(
         view.pods_on(node.name),
         moment,
         timeouts=StuckPodTimeouts(stuck_timeout_s, memory.terminating),

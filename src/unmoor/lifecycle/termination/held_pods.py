@@ -4,6 +4,9 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import reclaim, rollout_deadline
+from unmoor.drain.facts import voluntary_drain
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -13,11 +16,9 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes
-from unmoor.policy.drain import reclaim, rollout_deadline, voluntary_drain
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt, get_pod_protection
 from unmoor.policy.jobs import running_work
 from unmoor.policy.repair import node_health
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 MAX_REPORTED_PROTECTED = 3
 

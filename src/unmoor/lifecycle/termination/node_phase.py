@@ -2,21 +2,20 @@
 
 import msgspec
 
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.deadlines.drain_deadline import find_deadline
+from unmoor.drain.evictions.eviction import Memory, memory_for_node
+from unmoor.drain.facts import voluntary_drain
 from unmoor.lifecycle import instance_status
 from unmoor.lifecycle.termination import drain, volume_detach
 from unmoor.lifecycle.termination.drain_options import DrainOptions
-from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.moment import Moment
+from unmoor.model.state.ownership import is_managed_node
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, voluntary_drain
-from unmoor.policy.drain.drain import find_deadline
-from unmoor.policy.modes.ownership import (
-    is_managed_node,
-)
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 class NodeIgnored(msgspec.Struct, frozen=True):

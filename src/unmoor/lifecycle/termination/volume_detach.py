@@ -5,13 +5,13 @@ of DaemonSet and static pods, and multi-node volumes, are not. The wait is limit
 default, like the attach-detach controller's wait for an unmount.
 """
 
+from unmoor.drain.pods import tolerates_cordon
 from unmoor.lifecycle.instance_status import proves_absence
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.shutdown import out_of_service_taint
 from unmoor.policy.shutdown.non_graceful import get_lost_node_status
 

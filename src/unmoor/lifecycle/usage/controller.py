@@ -12,21 +12,21 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Create, MetricSample, Observe, Patch
-from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.usage import evictions, meter
 from unmoor.model import usage_record
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import CONFIG_MAPS, NODE_POOLS, object_ref
 from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state import modes, pause
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.usage_record import Sample, Usage, sum_usage
-from unmoor.policy.modes import modes, observe_mode
 from unmoor.policy.modes.permission import is_handed_over
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.effects import Create, MetricSample, Observe, Patch
+from unmoor.steps.step import Step, join, report_step
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NAME = "record"
 SAMPLE_S = MINUTE
@@ -176,9 +176,7 @@ def _find_adopted(view: View) -> dict[str, bool]:
     """In standalone mode, a pool counts as adopted while unmoor acts on it."""
     acts_alone = modes.get_mode(view.identity).launches_instances and not view.identity.is_observing
     return {
-        pool.name: not observe_mode.has_observe_annotation(pool)
-        if acts_alone
-        else is_handed_over(pool)
+        pool.name: not pause.has_observe_annotation(pool) if acts_alone else is_handed_over(pool)
         for pool in view.all(NODE_POOLS).values()
     }
 

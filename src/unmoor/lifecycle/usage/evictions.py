@@ -4,10 +4,10 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.drain.workloads.workload_health import get_workload
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workloads.workload_health import get_workload
 
 TTL_S = 10 * MINUTE
 """How long the view keeps an eviction, since its pod may be gone before any step has seen it."""

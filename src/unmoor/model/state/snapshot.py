@@ -67,7 +67,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     ``is_observing`` means that decisions are only reported, not executed. ``namespace`` and
     ``settings_name`` locate the settings ConfigMap. ``api`` is the version of the pools and claims
     that it watches. ``is_beside`` means that Karpenter launches and terminates the nodes; decision
-    code reads it only through ``policy/modes/modes.py``.
+    code reads it only through ``model/state/modes.py``.
     """
 
     cluster: str = ""

@@ -4,7 +4,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 _REASONS: dict[str, str] = {
     Method.EXPIRATION: budgets.EXPIRED,

@@ -3,15 +3,15 @@
 The orchestrator cancels a command for the same causes, but may be busy with a search meanwhile.
 """
 
+from unmoor.drain.recovery import stall
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.commands import held_nodes, partial_drains
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import stall
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 
 def find_stop(view: View, command: Disruption, node: Node | None, moment: Moment) -> Hold | None:

@@ -16,7 +16,7 @@ from unmoor.policy.holds import held_drains, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Action, HoldContext, Rule, Stage
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Verdict
+from unmoor.steps.verdict import Hold, Verdict
 
 _NODE_RULES = tuple(rule for rule in table.RULES if rule.node)
 _CHECKED_FIRST = table.BREAKERS + table.select("ownership", "zone-outage")

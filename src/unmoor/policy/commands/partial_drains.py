@@ -13,32 +13,25 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from unmoor.drain import decision
+from unmoor.drain.context import MoveContext
+from unmoor.drain.facts import movable_pods
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.recovery import displaced_pods, failed_workloads, stall, workload_recovery
+from unmoor.drain.table import MoveAction, Row
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, MovedOwner, PartialDrainStatus
 from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
 from unmoor.policy.holds import held_drains
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext, Stage
-from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import (
-    decision,
-    failed_workloads,
-    movable_pods,
-    stall,
-    workload_recovery,
-)
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-    MoveContext,
-    PodMove,
-)
 from unmoor.policy.rescheduling.remaining_pods import get_pod_size, is_unbound_replacement
-from unmoor.policy.verdict import Ends, Hold, Reason
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 TIMEOUT_S = 5 * MINUTE
 """This is enough for a pod to terminate, or for a node to start if its planned room was taken."""
@@ -135,7 +128,7 @@ def _decide(
     view: View, command: Disruption, pod: Pod, evicting: list[Pod], moment: Moment
 ) -> PodMove:
     if (node := view.node(pod.node_name)) is None:
-        return PodMove(MoveAction.WAIT)
+        return PodMove(Row.POSTPONED, MoveAction.WAIT)
     # The node's other pods stay, so none of them surges.
     drain = held_drains.build_drain(view, command, node, moment)._replace(may_surge=False)
     ctx = MoveContext(view, drain, moment)

@@ -6,12 +6,12 @@ tolerates its taints would be bound there, and would not run until the Node has 
 
 from collections.abc import Iterable
 
+from unmoor.drain.pods import tolerates_cordon
 from unmoor.model.core import taint
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_INSTANCE_TERMINATING
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pods import tolerates_cordon
 
 MAX_WAIT_S = 3 * MINUTE
 """No command waits longer than this, and none waits for a termination that is older."""

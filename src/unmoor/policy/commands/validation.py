@@ -15,6 +15,9 @@ from math import ceil
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.pdbs import pdb_bypass, pdb_deadlock
+from unmoor.drain.recovery.displaced_pods import list_present
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.disruption import Disruption, ExclusionReason, NodeExclusion
@@ -23,20 +26,19 @@ from unmoor.model.kinds import object_ref
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import unready_pods
 from unmoor.policy.consolidation.fit import Fit, simulate_fit
 from unmoor.policy.consolidation.validation import NOT_STARTED, check_repack
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import diagnose, is_reschedulable
 from unmoor.policy.cost import buffer_room, cooldown
-from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.drain import forced_drain, pdb_bypass, pdb_deadlock, unready_pods
 from unmoor.policy.holds import zonal_shift
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import buffers, reservations
 from unmoor.policy.replacement import rolling_replacement, unknown_types
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.types import Candidate, reject_candidate
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.verdict import Reason, Verdict
 
 
 def can_skip_simulation(view: View, command: Disruption, nodes: Sequence[Candidate]) -> bool:

@@ -18,7 +18,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.objective import SETTING
 from unmoor.policy.cost.removal import Removal, get_billed_price
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 lazy from unmoor.engine.removal.single_nodes import BlockingPod
 
 

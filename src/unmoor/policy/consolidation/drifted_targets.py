@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.clients import waits
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -28,11 +29,10 @@ from unmoor.policy.consolidation.fit import EVICTION_ORDERS, Fit, simulate_fit
 from unmoor.policy.consolidation.suggestion import Suggestion
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.drain import waits
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection.open_nodes import get_open_nodes
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 class _Return(NamedTuple):

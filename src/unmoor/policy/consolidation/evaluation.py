@@ -11,6 +11,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts import last_replica
+from unmoor.drain.pdbs import pdb_deadlock
+from unmoor.drain.pods import tolerates_cordon
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads.pod_constraints import list_selectors
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, subtract_outages
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_names
@@ -28,16 +33,12 @@ from unmoor.policy.cost.removal import (
     get_billed_price,
     reject_unschedulable,
 )
-from unmoor.policy.drain import pdb_deadlock
-from unmoor.policy.pod_moves import last_replica, surge_eligibility
-from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection import availability
 from unmoor.policy.selection.backoff import check_backoff
 from unmoor.policy.selection.causes import list_stranded_pods
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Method, Reason
-from unmoor.policy.workloads.pod_constraints import list_selectors
+from unmoor.steps.verdict import Method, Reason
 
 
 class MissingRoom(RemovalRejection, frozen=True):

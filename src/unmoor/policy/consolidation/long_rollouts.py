@@ -18,7 +18,7 @@ from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import rollout
 from unmoor.policy.types import Command
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method
 
 LONG_S = 30 * MINUTE
 """A rollout is long once a node of its pool has been drifted for this time."""

@@ -16,7 +16,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cooldown
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 MAX_SMALL_GROUP = 8
 

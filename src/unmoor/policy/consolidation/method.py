@@ -11,6 +11,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS
 from unmoor.model.formatting import format_usd_per_h, pluralize
 from unmoor.model.moment import Moment
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import node_sets, trial_history
 from unmoor.policy.consolidation.bounds import Bounds
@@ -34,7 +35,6 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room, cost, estimated_prices
 from unmoor.policy.cost.objective import allows_repack
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.drain import do_not_disrupt
 from unmoor.policy.selection import batches, eligibility
 from unmoor.policy.types import (
     Candidate,
@@ -45,7 +45,7 @@ from unmoor.policy.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 lazy from unmoor.policy.consolidation import trials
 
 METHOD = Method.CONSOLIDATION

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, zip_longest
 from math import ceil
 
+from unmoor.drain.pdbs import pdb_deadlock
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import repack
 from unmoor.policy.consolidation.bounds import Bounds
@@ -12,10 +13,9 @@ from unmoor.policy.consolidation.suggestion import Suggestion, Tier
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room, cooldown, objective
-from unmoor.policy.drain import pdb_deadlock
 from unmoor.policy.selection import batches
 from unmoor.policy.types import MAX_COMMAND_NODES, Candidate, CandidateScan
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 MIN_WAVE_LIMIT = 12
 MAX_WAVE_SHARE = 0.15

@@ -4,6 +4,9 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts.movable_pods import find_obstacle
+from unmoor.drain.pdbs import pdb_deadlock
+from unmoor.drain.recovery.displaced_pods import list_present
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import PartialDrain
 from unmoor.model.failures import FailureCause
@@ -12,11 +15,8 @@ from unmoor.policy import backoffs
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cooldown, objective
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.displaced_pods import list_present
-from unmoor.policy.drain import pdb_deadlock
-from unmoor.policy.pod_moves.movable_pods import find_obstacle
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def list_movable(ctx: DisruptionContext, candidate: Candidate) -> list[Pod]:

@@ -28,7 +28,7 @@ from unmoor.policy.cost.removal import (
 )
 from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def check_allowed(

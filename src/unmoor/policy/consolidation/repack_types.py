@@ -21,11 +21,11 @@ from unmoor.engine.scheduling.nodes import available_offerings, filter_instance_
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.state.modes import get_mode
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.cost import cooldown, pool_limits
 from unmoor.policy.cost.removal import MIN_SPOT_TO_SPOT_TYPES, get_worst_launch_price
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.selection.availability import MAX_ZONE_MARKUP, Availability
 from unmoor.policy.types import Candidate

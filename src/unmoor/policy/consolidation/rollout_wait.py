@@ -31,7 +31,7 @@ from unmoor.policy.types import (
     accept_candidate,
     reject_candidate,
 )
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 MAX_WAIT_S = 30 * MINUTE
 """A longer wait would give up more savings than a second move of some pods costs."""

@@ -25,7 +25,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import Removal
 from unmoor.policy.selection.availability import Availability
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 DEFERRED = RemovalRejection(
     Reason.AWAITING_NEXT_COMMAND, "this pass has spent its budget of work, so a later one tries it"

@@ -3,22 +3,24 @@
 from collections.abc import Sequence
 from functools import cached_property
 
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
+from unmoor.model.state import pause
+from unmoor.model.state.modes import get_mode
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation.estimate import rank_nodes
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.node_fit import NodeFit, without_command
 from unmoor.policy.cost import objective
-from unmoor.policy.drain import do_not_disrupt
-from unmoor.policy.modes import observe_mode, pause
-from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
-from unmoor.policy.pod_moves import workload_recovery
+from unmoor.policy.modes import observe_mode
+from unmoor.policy.modes.soft_taint_choice import is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_pending_moves
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.types import Candidate, CandidateScan
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 BRIEF_S = 600.0
 """A node that has to wait longer for ``consolidateAfter`` stays for now, so its room is used."""

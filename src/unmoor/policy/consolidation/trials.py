@@ -6,6 +6,8 @@ from math import inf
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts.batches import get_batch_size
+from unmoor.drain.facts.movable_pods import is_single_replica
 from unmoor.engine.results import placeholder_name
 from unmoor.engine.trials.packing import Trial
 from unmoor.engine.trials.problem import Move, Removable, TrialProblem
@@ -29,8 +31,6 @@ from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.cost import cooldown
 from unmoor.policy.cost.objective import OVERLAP_H, Objective, allows_partial_drains
 from unmoor.policy.cost.removal import get_billed_price
-from unmoor.policy.pod_moves.batches import get_batch_size
-from unmoor.policy.pod_moves.movable_pods import is_single_replica
 from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.types import Candidate
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from unmoor.drain.recovery.displaced_pods import list_present
 from unmoor.engine.results import NewNodeClaim
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.formatting import format_usd_per_h, pluralize
@@ -15,10 +16,9 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.cost import committed_capacity, estimated_prices
 from unmoor.policy.cost.removal import Removal, get_total_price
-from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 """The phases in which a command has launched nothing."""

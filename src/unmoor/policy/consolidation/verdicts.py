@@ -25,7 +25,7 @@ from unmoor.policy.types import (
     RemovalRejection,
     reject_candidate,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 UNCONSOLIDATABLE = "Unconsolidatable"
 CAPACITY_REASONS = frozenset(

@@ -11,6 +11,11 @@ from operator import is_
 
 import msgspec
 
+from unmoor.drain import pods
+from unmoor.drain.facts import pod_protection
+from unmoor.drain.facts.successor import Successors
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge_default, surge_eligibility
 from unmoor.engine.pods.replacement import are_templates_unchanged
 from unmoor.model import names
 from unmoor.model.checkpoints import checkpoint
@@ -21,18 +26,15 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import DAEMON_SETS, NAMESPACES, NODES, PDBS, REPLICA_SETS, SURGE_RESOURCES
 from unmoor.model.moment import Moment
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
-from unmoor.policy import pods
-from unmoor.policy.drain import drain, pod_protection
 from unmoor.policy.expiration.conditions import with_derived_conditions
 from unmoor.policy.jobs import running_work
-from unmoor.policy.modes import observe_mode, ownership
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import surge_default, surge_eligibility
-from unmoor.policy.pod_moves.successor import Successors
+from unmoor.policy.modes import observe_mode
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Method
+from unmoor.steps.verdict import Hold, Method
 
 type _Key = tuple[Method, str, str, str]
 """The method, node UID, NodeClaim UID and NodeClaim name."""
@@ -141,7 +143,7 @@ class CandidateCache:
         """
         key = (pod.metadata.namespace, id(pod.metadata.labels))
         if key not in self._pdbs:
-            self._pdbs[key] = drain.get_pdbs(self.view, pod)
+            self._pdbs[key] = pdb_checks.get_pdbs(self.view, pod)
         return self._pdbs[key]
 
     def may_surge_keep_node(self, pod: Pod) -> bool:

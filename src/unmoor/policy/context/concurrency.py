@@ -15,6 +15,12 @@ workloads that it is stuck on.
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.pods import tolerates_cordon
+from unmoor.drain.recovery import displaced_pods, stall, workload_recovery
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads import pod_constraints
+from unmoor.drain.workloads.workload_health import is_serving
 from unmoor.engine.pods.affinity_terms import PodIndex, PodSelector
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -27,17 +33,11 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
-from unmoor.policy.drain import drain
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.unready import is_on_current_template
-from unmoor.policy.pod_moves import stall, surge_eligibility, workload_recovery
-from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.schedules.rounds import allows_concurrency
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import pod_constraints
-from unmoor.policy.workloads.workload_health import is_serving
 
 SETTING = "unmoor.maxConcurrentCommands"
 MAX_STALLED_PER_REASON = 3
@@ -155,7 +155,7 @@ def is_pdb_in_use(view: View, candidate: Candidate, pod: Pod, pdb: PodDisruption
         return False
     others = (c for c in list_running(view) if c.name != own and c.is_evicting)
     return any(
-        pdb in drain.get_pdbs(view, member)
+        pdb in pdb_checks.get_pdbs(view, member)
         for command in others
         if not command.stall
         for workload in workload_recovery.find_unrecovered(view, command.moved)
@@ -314,5 +314,5 @@ def _filter_movable(pods: Iterable[Pod]) -> list[Pod]:
 
 @memoize(key=by_identity)
 def _list_pod_locks(view: View, pod: Pod) -> list[tuple[str, str]]:
-    locks = [("PDB", "/".join(pdb.key)) for pdb in drain.get_pdbs(view, pod)]
+    locks = [("PDB", "/".join(pdb.key)) for pdb in pdb_checks.get_pdbs(view, pod)]
     return [*locks, ("Owner", owner.uid)] if (owner := pod.metadata.controller) else locks

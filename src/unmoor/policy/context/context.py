@@ -11,6 +11,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads import workload_health
 from unmoor.engine.cluster_state import Exclusions, NodePoolHold
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.results import SchedulingResult
@@ -25,6 +26,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.context import concurrency, unschedulable_pods
 from unmoor.policy.context.bill import Bill, predict_bill
 from unmoor.policy.context.candidate_cache import CandidateCache
@@ -34,15 +36,13 @@ from unmoor.policy.context.simulation import (
     diagnose,
 )
 from unmoor.policy.context.work import WorkBudget
-from unmoor.policy.drain import max_wait
 from unmoor.policy.drift import rollout
 from unmoor.policy.expiration.ending_blocks import EndingBlocks
 from unmoor.policy.health import pool_breaker, zone_outage
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 from unmoor.policy.provisioning.buffers import Buffers, read_buffers
 from unmoor.policy.types import RemovalRejection, build_failure
-from unmoor.policy.verdict import Scope
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Scope
 
 
 class DisruptionContext:

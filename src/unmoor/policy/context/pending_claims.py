@@ -12,12 +12,12 @@ from unmoor.model import names, resources
 from unmoor.model.core.pod import Pod
 from unmoor.model.device_resources import only_devices
 from unmoor.model.resources import Resources
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.repair import node_health
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def is_ignored(view: View, pod: Pod) -> bool:

@@ -32,12 +32,12 @@ from unmoor.model.message import Message, join_clauses
 from unmoor.model.moment import Moment
 from unmoor.model.names import ZONAL_SHIFT
 from unmoor.model.resources import Resources
+from unmoor.model.state import modes
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context import buffer_placement, pending_claims, unsimulated
 from unmoor.policy.context.buffer_placement import BufferDemand
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.work import WorkBudget
-from unmoor.policy.modes import modes
 from unmoor.policy.provisioning import nomination, pool_rules
 from unmoor.policy.provisioning.buffers import is_virtual
 from unmoor.policy.provisioning.pending_pods import PendingPods

@@ -15,12 +15,12 @@ import msgspec
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_pool import BALANCED, NodePool
+from unmoor.model.state import ownership
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.cost import cost
-from unmoor.policy.modes import ownership
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 EPSILON = 1e-9
 

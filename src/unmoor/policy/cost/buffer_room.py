@@ -12,7 +12,7 @@ from unmoor.policy.types import (
     RemovalRejection,
     block_candidate,
 )
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def reject(buffer_names: Sequence[str]) -> RemovalRejection:

@@ -33,7 +33,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import pool_limits
 from unmoor.policy.cost.capacity_reservations import require_capacity_types
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 class CommittedCapacity:

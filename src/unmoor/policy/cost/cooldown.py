@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import MovedOwner
@@ -22,9 +23,8 @@ from unmoor.model.moment import HOUR, add_seconds, rfc3339
 from unmoor.policy.backoffs import get_workload_cooldown_s
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import estimated_prices
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
 INSTANCE_TYPE_SETTING = "unmoor.instanceTypeCooldown"

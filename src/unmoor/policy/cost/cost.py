@@ -8,6 +8,8 @@ import re
 from collections.abc import Iterable
 from math import isfinite
 
+from unmoor.drain.deadlines.lifetime import get_ttl_s
+from unmoor.drain.facts.batches import goes_down
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.config.settings import LEAST_COST
@@ -15,8 +17,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import REPLICA_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain.lifetime import get_ttl_s
-from unmoor.policy.pod_moves.batches import goes_down
 from unmoor.policy.types import Candidate
 
 DELETION_COST_UNIT = 2.0**27

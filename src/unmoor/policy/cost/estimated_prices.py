@@ -23,7 +23,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 HINT = "spot prices are only estimated, so consolidation neither launches nor replaces spot nodes"
 _NOT_SPOT = Requirements.all_of([Requirement.parse(names.CAPACITY_TYPE, NOT_IN, [names.SPOT])])

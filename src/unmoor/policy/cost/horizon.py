@@ -16,6 +16,7 @@ from itertools import accumulate
 from math import sqrt
 from typing import NamedTuple
 
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -24,7 +25,6 @@ from unmoor.model.kinds import DISRUPTIONS, LEASES
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.modes import karpenter_lease
-from unmoor.policy.pod_moves import workload_recovery
 
 DEFAULT_H = 2.0
 """The estimate without evidence. It lets clear savings through, and leaves marginal ones."""

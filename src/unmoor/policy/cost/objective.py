@@ -32,7 +32,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import cooldown, cost, restart_cost
 from unmoor.policy.cost.horizon import DEFAULT_H, MIN_H, HorizonEstimator
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 SETTING = "unmoor.evictionCost"
 PROVISIONER_MIN_SAVINGS_RATIO = 0.1

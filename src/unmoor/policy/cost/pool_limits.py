@@ -13,12 +13,12 @@ from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import names
 from unmoor.model.formatting import pluralize
 from unmoor.model.message import Message
+from unmoor.model.state.modes import get_mode
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import capacity_reservations
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import limits
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 ALL_LIMITS = "limits"
 """The ``bound`` of a violation if a pool has no room for the old and new nodes together."""

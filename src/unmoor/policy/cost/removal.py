@@ -36,7 +36,7 @@ from unmoor.policy.cost import (
     pool_limits,
 )
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
 SPOT_TO_SPOT_SETTING = "unmoor.spotToSpot"

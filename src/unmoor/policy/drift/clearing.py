@@ -11,6 +11,8 @@
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 
+from unmoor.drain.recovery import old_template
+from unmoor.drain.workloads import workload_health
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
@@ -20,8 +22,6 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.unready import is_on_current_template
-from unmoor.policy.pod_moves import old_template
-from unmoor.policy.workloads import workload_health
 
 
 class TemplateEvidence:

@@ -14,12 +14,13 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, add_seconds
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drift import rollout, unmarked_drift
 from unmoor.policy.drift.rollout_health import Undecided
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.verdict import Method
+from unmoor.policy.modes import preconditions
+from unmoor.steps.verdict import Method
 
 FIELD = f"metadata.annotations[{names.ROLLOUT_AFTER}]"
 MARKING_S = 30.0
@@ -100,7 +101,7 @@ def list_waits(view: View, pool: NodePool, moment: Moment) -> Iterator[Wait]:
     for claim in (claim for claim in claims if not (claim.has(CLAIM_DRIFTED) or claim.is_deleting)):
         if unmarked_drift.describe_unmarked_drift(view, claim, pool):
             yield Wait("its nodes are about to be marked as drifted")
-    is_own = not get_mode(view.identity).check_disruption(view, pool)
+    is_own = not preconditions.check_disruption(view, pool)
     is_judged = is_own and rollout.has_canary(view, pool)
     is_proven = is_judged and rollout.build_judge(view, pool, moment).is_proven
     if any(claim.has(CLAIM_DRIFTED) for claim in claims):

@@ -43,6 +43,9 @@ from enum import StrEnum
 from itertools import takewhile
 from typing import NamedTuple
 
+from unmoor.drain.context import RolloutState, Template
+from unmoor.drain.recovery.workload_recovery import get_timeout_s
+from unmoor.drain.surges import surge
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, Health, HealthResult
@@ -54,6 +57,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.message import Message
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
 from unmoor.policy.drift.clearing import TemplateEvidence
@@ -64,12 +68,9 @@ from unmoor.policy.drift.rollout_health import (
     judge_outdated,
 )
 from unmoor.policy.drift.static import get_node_class
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import surge
-from unmoor.policy.pod_moves.types import RolloutState, Template
-from unmoor.policy.pod_moves.workload_recovery import get_timeout_s
+from unmoor.policy.modes import preconditions
 from unmoor.policy.types import Candidate, Command, RemovalRejection
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason
 
 REVISION_CHARS = 16
 
@@ -343,7 +344,7 @@ def describe_for_drain(
 ) -> RolloutState:
     """Return the worst state of the rollouts that the node's pods may move into."""
     own = view.node_pool(node.node_pool_name) if view.identity.runs_commands else None
-    if command is None and (own is None or get_mode(view.identity).check_disruption(view, own)):
+    if command is None and (own is None or preconditions.check_disruption(view, own)):
         return RolloutState(is_adopted=False)
     pools = map(view.node_pool, [node.node_pool_name, *(command.spec.revisions if command else ())])
     states = (_describe_pool(view, pool, node, command, moment) for pool in pools if pool)

@@ -25,6 +25,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.recovery.failed_workloads import MIN_DOWN_S
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.meta import parse_key
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
@@ -43,9 +46,6 @@ from unmoor.policy.drift import unready
 from unmoor.policy.drift.clearing import TemplateEvidence
 from unmoor.policy.drift.unready import Unready
 from unmoor.policy.health import alerts
-from unmoor.policy.pod_moves import workload_recovery
-from unmoor.policy.pod_moves.failed_workloads import MIN_DOWN_S
-from unmoor.policy.workloads import workload_health
 
 UNTESTED = Health(
     HealthResult.INCONCLUSIVE, "no pod is ready on a node that it launched", untested=True

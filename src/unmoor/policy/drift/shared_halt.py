@@ -19,7 +19,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout, unready
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.drift.unmarked_drift import has_other_hash
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import preconditions
 
 
 def list_halts(view: View, pool: NodePool, moment: Moment) -> Iterator[tuple[NodePool, Disruption]]:
@@ -53,13 +53,13 @@ def find_unready_canary(view: View, pool: NodePool, moment: Moment) -> NodePool 
 
 def _list_sharing(view: View, pool: NodePool) -> Iterator[NodePool]:
     """Only adopted pools count, since no controller ends the halt of a released one."""
-    pools, mode = view.sorted(NODE_POOLS), get_mode(view.identity)
+    pools = view.sorted(NODE_POOLS)
     if len(pools) == 1 or not _list_drifted(view, pool):
         return
     changes = _list_changes(view, pool)
     for other in pools:
         is_shared = other.name != pool.name and changes & _list_changes(view, other)
-        if is_shared and not mode.check_disruption(view, other):
+        if is_shared and not preconditions.check_disruption(view, other):
             yield other
 
 

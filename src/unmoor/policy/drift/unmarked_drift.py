@@ -12,11 +12,11 @@ from unmoor.model.core.meta import Object, find_condition
 from unmoor.model.karpenter.node_claim import READY, NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.drift.detection import compare_requirements, detect_drift
 from unmoor.policy.drift.static import get_node_class, is_drift_enabled
-from unmoor.policy.modes.modes import get_mode
 
 MIN_CONFIRMATION_S = 10.0
 _VERSION = re.compile(r"v?([0-9]{1,4})\.([0-9]{1,4})\b")

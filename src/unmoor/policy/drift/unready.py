@@ -15,6 +15,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts import leaving_nodes
+from unmoor.drain.facts.floor import describe_workload
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.surges import surge_eligibility, surge_pdbs
+from unmoor.drain.workloads import workload_health
 from unmoor.model.config.settings import RECOVERY_TIMEOUT, SURGE_TIMEOUT
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
@@ -31,14 +36,6 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves import (
-    leaving_nodes,
-    surge_eligibility,
-    surge_pdbs,
-    workload_recovery,
-)
-from unmoor.policy.pod_moves.floor import describe_workload
-from unmoor.policy.workloads import workload_health
 
 
 class Unready(NamedTuple):

@@ -11,7 +11,7 @@ from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.expiration import expiry, expiry_schedule
 
 

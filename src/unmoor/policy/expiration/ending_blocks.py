@@ -7,6 +7,8 @@ back the pods that expiration has moved out.
 from collections.abc import Iterator
 from datetime import datetime
 
+from unmoor.drain.deadlines import capacity_blocks
+from unmoor.drain.deadlines.capacity_blocks import CapacityBlock
 from unmoor.engine.node_classes import find_template
 from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
@@ -15,8 +17,6 @@ from unmoor.model.moment import HOUR, MIN_TIME, add_seconds, rfc3339
 from unmoor.model.requirement import NOT_IN, Requirement, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import capacity_blocks
-from unmoor.policy.drain.capacity_blocks import CapacityBlock
 from unmoor.policy.expiration.expiry import get_expiry
 from unmoor.policy.schedules import windows
 

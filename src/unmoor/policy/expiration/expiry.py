@@ -14,17 +14,17 @@ import hashlib
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import lifetime
+from unmoor.drain.deadlines.capacity_blocks import CapacityBlock
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MAX_TIME, MIN_TIME, add_seconds
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.budgets.voluntary_commands import get_eviction_reason
-from unmoor.policy.drain import lifetime
-from unmoor.policy.drain.capacity_blocks import CapacityBlock
 from unmoor.policy.expiration import expiry_schedule
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.schedules import pod_windows, windows
 
 EXPIRES_SOON = "ExpiresSoon"

@@ -24,14 +24,16 @@ from itertools import islice
 from math import ceil, inf
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import lifetime
+from unmoor.drain.pods import filter_counted, get_stuck_timeouts
+from unmoor.drain.workloads import pod_groups
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import HOUR, MINUTE, Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import lifetime
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pods import filter_counted, get_stuck_timeouts
+from unmoor.policy.modes import preconditions
 from unmoor.policy.schedules import domains, pod_windows, rounds, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.round_assignment import (
@@ -47,7 +49,6 @@ from unmoor.policy.schedules.workload_queues import (
     sum_longest_turns_s,
 )
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import pod_groups
 
 ROUND_STEP_S = 5 * MINUTE
 """A round's length is rounded up to a multiple of this, so that few changes move the schedule."""
@@ -171,7 +172,11 @@ def _get_source(view: View) -> object:
 
 def _is_scheduled(view: View, pool: NodePool) -> bool:
     mode, has_lead = get_mode(view.identity), view.settings.expiration_lead_time_s is not None
-    return mode.expires_before_karpenter and has_lead and not mode.check_disruption(view, pool)
+    return (
+        mode.expires_before_karpenter
+        and has_lead
+        and not preconditions.check_disruption(view, pool)
+    )
 
 
 def _list_group(view: View, pool: NodePool) -> list[NodePool]:

@@ -16,7 +16,7 @@ from unmoor.policy.budgets import budgets
 from unmoor.policy.expiration.expiry import get_expiry
 from unmoor.policy.schedules import pace, pod_windows, windows
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def check(view: View, pool: NodePool, reason: str, now: datetime) -> RemovalRejection | None:

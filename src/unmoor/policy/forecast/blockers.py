@@ -11,25 +11,26 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
+from unmoor.drain.deadlines.drain_deadline import DrainDeadline
+from unmoor.drain.facts.floor import describe_workload
+from unmoor.drain.facts.voluntary_drain import get_draining_command
 from unmoor.engine.pods import local_volumes
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import MAX_TIME, add_seconds, rfc3339
+from unmoor.policy import max_wait
 from unmoor.policy.context import unschedulable_pods
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
-from unmoor.policy.drain.drain import DrainDeadline
-from unmoor.policy.drain.voluntary_drain import get_draining_command
 from unmoor.policy.forecast.node_holds import NodeHolds, gives_way
 from unmoor.policy.holds import deadline_ends, table
 from unmoor.policy.holds.deadline_overrides import find_protection
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Deadline, HoldContext
-from unmoor.policy.pod_moves.floor import describe_workload
 from unmoor.policy.schedules import pod_windows
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, describe_until
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, describe_until
 
 _DRAIN_RULES = table.select("pdbs", "pod-annotations")
 """The protections that a forced drain passes at its deadline."""

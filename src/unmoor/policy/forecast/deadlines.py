@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.moment import add_seconds
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.forecast.estimate import RolloutEstimate
 
 

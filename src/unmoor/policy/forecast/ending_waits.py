@@ -7,20 +7,23 @@ drain of a client, in the drain of a command, or on a due node that no command h
 from collections.abc import Iterator
 from math import inf
 
+from unmoor.drain.clients import waits
+from unmoor.drain.clients.drainers import Patience
+from unmoor.drain.context import MoveContext
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.facts import patience, voluntary_drain
+from unmoor.drain.facts.floor import describe_workload
+from unmoor.drain.pdbs.pdb_checks import is_eviction_blocked
+from unmoor.drain.table import MoveAction
+from unmoor.drain.webhook import held_drains
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, voluntary_drain, waits
-from unmoor.policy.drain.drain import is_eviction_blocked
-from unmoor.policy.drain.drainers import Patience
+from unmoor.policy import drains
 from unmoor.policy.holds import held_drains as command_drains
-from unmoor.policy.pod_moves import patience
-from unmoor.policy.pod_moves.floor import describe_workload
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext, VoluntaryDrain
 from unmoor.policy.repair import node_health
-from unmoor.policy.verdict import Method
-from unmoor.policy.webhook import external_drain, held_drains
+from unmoor.steps.verdict import Method
 
 MIN_WARNING_S = 2 * MINUTE
 """The alert precedes the end of a wait by a tenth of its length, and at least by this much."""
@@ -38,7 +41,7 @@ def list_nodes(view: View, moment: Moment) -> list[str]:
 
 def _list_waiting(view: View, moment: Moment) -> Iterator[tuple[MoveContext, list[Pod]]]:
     for drain in held_drains.list_held(view, moment):
-        yield external_drain.build_context(view, drain.node, moment), [*drain.held]
+        yield drains.build_client_context(view, drain.node, moment), [*drain.held]
     if not view.identity.runs_commands:
         return
     for node in view.present_nodes():
@@ -49,7 +52,8 @@ def _list_waiting(view: View, moment: Moment) -> Iterator[tuple[MoveContext, lis
         elif announced := waits.read_announced(node):
             running = (pod for pod in view.pods_on(node.name) if not pod.is_deleting)
             waiting = [pod for pod in running if describe_workload(view, pod) in announced]
-            yield MoveContext(view, VoluntaryDrain(node, _get_method(view, node)), moment), waiting
+            due = drains.build_drain(view, node, _get_method(view, node), moment)
+            yield MoveContext(view, due, moment), waiting
 
 
 def _get_method(view: View, node: Node) -> Method:
@@ -69,8 +73,11 @@ def _is_ending(ctx: MoveContext, pod: Pod) -> bool:
     length_s = patience.get_length_s(ctx, pod)
     if length_s == inf or is_eviction_blocked(view, pod):
         return False
-    return patience.has_ended(_look_ahead(ctx, length_s), pod) or (
-        patience.has_ended_for_row_6(_look_ahead(ctx, 0), pod)
+    soon = _look_ahead(ctx, 0)
+    return (
+        patience.has_ended(_look_ahead(ctx, length_s), pod)
+        or patience.has_ended(soon, pod)
+        or patience.has_sick_member(soon, pod)
     )
 
 

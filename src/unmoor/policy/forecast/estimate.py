@@ -21,6 +21,8 @@ from enum import StrEnum
 from math import ceil, inf
 from typing import NamedTuple
 
+from unmoor.drain.clients import waits
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Stall, StallReason
 from unmoor.model.duration import format_duration, format_rounded
@@ -30,9 +32,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import HOUR, MAX_TIME, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import max_wait, rollout_deadline, waits
 from unmoor.policy.drift import order, rollout
 from unmoor.policy.forecast import round_length
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
@@ -50,7 +52,7 @@ from unmoor.policy.schedules.round_assignment import (
 from unmoor.policy.schedules.rounds import ClusterLimits, RoundLimits, read_limits
 from unmoor.policy.schedules.workload_queues import WorkloadQueue, list_long_queues
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Method, Reason, Scope
+from unmoor.steps.verdict import Hold, Method, Reason, Scope
 
 MAX_LENGTH_S = 20 * 365 * 24 * HOUR
 """A longer rollout counts as one that does not end."""

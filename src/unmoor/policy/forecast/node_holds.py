@@ -11,22 +11,23 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.workloads.workload_health import (
+    describe_failure,
+    get_start_limit_s,
+    has_new_error,
+)
 from unmoor.model.kinds import PODS
 from unmoor.model.message import Message
+from unmoor.policy import max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import drain, max_wait
 from unmoor.policy.holds import deadline_ends, table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
-from unmoor.policy.workloads.workload_health import (
-    describe_failure,
-    get_start_limit_s,
-    has_new_error,
-)
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS, Ends, Hold, Method, Reason, Scope, Verdict
 
 _ENDS_OUTSIDE_TABLE = {
     Reason.NOT_DRIFTED: Ends.SOON,
@@ -177,7 +178,7 @@ def _find_failing_pdbs(ctx: DisruptionContext) -> set[str]:
         "/".join(pdb.key)
         for pod in view.all(PODS).values()
         if not (pod.is_ready or pod.is_deleting or pod.is_terminal)
-        for pdb in drain.get_pdbs(view, pod)
+        for pdb in pdb_checks.get_pdbs(view, pod)
         if not has_new_error(pod, ctx.moment)
         if describe_failure(pod, get_start_limit_s(view, pod), ctx.moment)
     }

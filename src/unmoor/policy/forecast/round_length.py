@@ -8,18 +8,18 @@ from collections.abc import Sequence
 from math import ceil
 from statistics import mean
 
-from unmoor.model.core.pod import Pod
-from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves.surge_eligibility import will_surge
-from unmoor.policy.schedules import durations
-from unmoor.policy.schedules.durations import Limit
-from unmoor.policy.schedules.workload_queues import MAX_STOP_S
-from unmoor.policy.types import Candidate
-from unmoor.policy.workloads.workload_health.start_time import (
+from unmoor.drain.surges.surge_eligibility import will_surge
+from unmoor.drain.workloads.workload_health.start_time import (
     IMAGE_PULL_S,
     get_start_time,
     measure_start_s,
 )
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.policy.schedules import durations
+from unmoor.policy.schedules.durations import Limit
+from unmoor.policy.schedules.workload_queues import MAX_STOP_S
+from unmoor.policy.types import Candidate
 
 MAX_SAMPLED_NODES = 40
 LONG_GRACE_SHARE = 0.25

@@ -4,6 +4,6 @@
 - ``zone_outage`` judges zones, and ``alerts`` the whole cluster.
 - ``pool_breaker`` slows down a pool whose replacements fail.
 
-``policy/workloads/workload_health`` judges workloads, and ``policy/repair`` decides which
+``drain/workloads/workload_health`` judges workloads, and ``policy/repair`` decides which
 unhealthy nodes are replaced.
 """

@@ -22,7 +22,7 @@ from unmoor.model.kinds import CONFIG_MAPS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 SETTING = "unmoor.alertQuery"
 HEARTBEAT_SETTING = "unmoor.alertHeartbeatQuery"

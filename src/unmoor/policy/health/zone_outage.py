@@ -29,6 +29,7 @@ from datetime import datetime
 from heapq import nlargest
 from typing import NamedTuple
 
+from unmoor.drain.pods import tolerates_cordon
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
@@ -40,7 +41,6 @@ from unmoor.model.moment import HOUR, MINUTE, Moment, add_seconds, rfc3339, to_u
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.health.node_recovery import get_recovery_time, has_started
-from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 DELETE_AFTER_RESCUE = "delete them after running unmoor rescue on any that are lost"

@@ -20,6 +20,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.recovery import stall
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
@@ -27,6 +28,8 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
+from unmoor.model.state import ownership
+from unmoor.model.state.ownership import is_managed_node
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.budgets.budgets import AllowedDisruptions
@@ -36,9 +39,7 @@ from unmoor.policy.drift import rollout
 from unmoor.policy.health import zone_outage
 from unmoor.policy.holds import held_drains
 from unmoor.policy.holds.types import HoldContext, Stage
-from unmoor.policy.modes import observe_mode, ownership
-from unmoor.policy.modes.ownership import is_managed_node
-from unmoor.policy.pod_moves import stall
+from unmoor.policy.modes import observe_mode
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.shutdown.non_graceful import describe_lost_remedy, needs_rescue
@@ -46,7 +47,7 @@ from unmoor.policy.types import (
     Candidate,
     build_failure,
 )
-from unmoor.policy.verdict import Ends, Hold, Reason, Scope
+from unmoor.steps.verdict import Ends, Hold, Reason, Scope
 
 RULE = "budgets"
 _build = partial(Hold, omits_remedy=True, has_event=False, scope=Scope.POOL, rule=RULE)

@@ -21,6 +21,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.recovery import failed_workloads, workload_recovery
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS
@@ -30,10 +31,8 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy.health import alerts
 from unmoor.policy.health.zone_outage import DELETE_AFTER_RESCUE
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes import permission
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import failed_workloads, workload_recovery
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.policy.modes import permission, preconditions
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 _OPEN = Reason.CIRCUIT_BREAKER_OPEN
 TOLERATED_NOT_READY = 3
@@ -72,7 +71,7 @@ def check_alert_query(ctx: HoldContext) -> Iterator[Hold]:
 
 def check_karpenter(ctx: HoldContext) -> Iterator[Hold]:
     view = ctx.view
-    if cause := get_mode(view.identity).check_provisioner(view, ctx.moment):
+    if cause := preconditions.check_provisioner(view, ctx.moment):
         is_restarting = permission.get_karpenter_status(view, ctx.moment).is_restarting
         ends = Ends.SOON if is_restarting else Ends.WITH_CAUSE
         yield Hold(_OPEN, cause, "", ends, is_warning=True, may_wait=is_restarting)

@@ -8,7 +8,7 @@ from unmoor.model.message import join_clauses
 from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds.deadline_schedule import get_give_way_time
-from unmoor.policy.verdict import Hold, Verdict
+from unmoor.steps.verdict import Hold, Verdict
 
 GIVES_WAY_AT = "givesWayAt"
 """The evidence key for the time at which a rollout's deadline ends a hold."""

@@ -1,5 +1,9 @@
 """Finds the protections of a pod that its pool's deadline overrides, and those that it cannot."""
 
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.facts.pod_protection import get_pod_protection
+from unmoor.drain.pdbs import pdb_checks, pdb_turns
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model.config.settings import DEADLINE_DELETES_PODS
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -7,12 +11,9 @@ from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import drain, rollout_deadline
-from unmoor.policy.drain.pod_protection import get_pod_protection
 from unmoor.policy.jobs.running_work import RunningWork
-from unmoor.policy.pod_moves import pdb_turns, surge_eligibility
 from unmoor.policy.schedules import pod_windows
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 DELETION_REMEDY = f"set the chart's value deadline.deletePods, which sets {DEADLINE_DELETES_PODS}"
 
@@ -38,13 +39,13 @@ def is_kept_by_pdbs(view: View, pod: Pod, moment: Moment) -> bool:
         return pdb.is_consumed_by(pod)
     if pod.is_released or not pdb_turns.is_wait_futile(view, pod, moment):
         return False
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_checks.get_pdbs(view, pod)
     return len(pdbs) > 1 or not surge_eligibility.passes_pdb(view, pod, pdbs[0])
 
 
 def explain_lasting_pdb(view: View, pod: Pod) -> Message | None:
     """Return why no deadline gets the pod past its PDBs if they refuse its eviction."""
-    for pdb in (pdbs := drain.get_pdbs(view, pod)):
+    for pdb in (pdbs := pdb_checks.get_pdbs(view, pod)):
         if exemption := rollout_deadline.explain_exemption(view, pod, pdb):
             return Message(exemption)
     if not pdbs or view.settings.deadline_deletes_pods:

@@ -20,6 +20,10 @@ from math import ceil, inf
 from statistics import mean
 from typing import NamedTuple
 
+from unmoor.drain import pods
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.deadlines.forced_drain import MAX_GRACE_SHARE
+from unmoor.drain.surges.surge_eligibility import surges_at_deadline, will_surge
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
@@ -27,17 +31,13 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.memo import memoize
 from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import rollout_deadline
-from unmoor.policy.drain.forced_drain import MAX_GRACE_SHARE
 from unmoor.policy.drift import order, rollout
 from unmoor.policy.expiration.expiry_schedule import list_gangs
 from unmoor.policy.holds import deadline_overrides
 from unmoor.policy.jobs.running_work import RunningWork
-from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves.surge_eligibility import surges_at_deadline, will_surge
 from unmoor.policy.schedules import domains, durations, rounds, windows
 from unmoor.policy.schedules.round_assignment import Calendar, PoolTiming, shorten_periods
 

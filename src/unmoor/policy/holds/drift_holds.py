@@ -15,6 +15,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.command_reasons import describe_condition, has_trigger, strip_names
@@ -22,9 +23,8 @@ from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_node_class
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Ends, Hold, Method, Reason
+from unmoor.steps.verdict import Ends, Hold, Method, Reason
 
 
 def check_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[Hold]:

@@ -14,6 +14,7 @@ from functools import cache
 from math import ceil, inf
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import lifetime
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_with_and, pluralize
@@ -22,8 +23,8 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import lifetime, max_wait
 from unmoor.policy.expiration.expiry import get_expiry
 from unmoor.policy.expiration.expiry_schedule import (
     ExpiringNode,
@@ -42,7 +43,7 @@ from unmoor.policy.schedules.round_assignment import (
     shorten_periods,
 )
 from unmoor.policy.types import MAX_BATCH_NODES
-from unmoor.policy.verdict import Ends, Hold, Method, Reason
+from unmoor.steps.verdict import Ends, Hold, Method, Reason
 
 _IN_ROUNDS = frozenset({Reason.BUDGET_EXHAUSTED, Reason.OUTSIDE_WINDOW, Reason.PACE})
 """The holds that the rounds already allow for."""

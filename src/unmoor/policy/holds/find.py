@@ -8,11 +8,12 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline
+from unmoor.policy import max_wait
 from unmoor.policy.holds import deadline_ends, table, workload_waits
 from unmoor.policy.holds.types import (
     Action,
@@ -23,7 +24,7 @@ from unmoor.policy.holds.types import (
 )
 from unmoor.policy.repair import node_health
 from unmoor.policy.types import Candidate, build_failure, to_verdict
-from unmoor.policy.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Hold, Method, Reason, Scope, Verdict
 
 MAX_HOLDS_PER_RULE = 3
 """The most holds of one rule that are reported for a node. A drain needs all of them."""

@@ -2,8 +2,25 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from functools import partial
 
+from unmoor.drain import decision, pods
+from unmoor.drain.context import MoveContext, NodeDrain
+from unmoor.drain.deadlines import drain_deadline, forced_drain
+from unmoor.drain.deadlines.rollout_deadline import is_still_protected
+from unmoor.drain.facts import (
+    availability,
+    batches,
+    last_replica,
+    leaving_nodes,
+    load_balancers,
+    voluntary_drain,
+)
+from unmoor.drain.facts.floor import get_floor_if_limiting
+from unmoor.drain.pdbs import leaders, pdb_advice, pdb_bypass, pdb_checks
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.surges import optional_surge, surge, surge_failure
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -11,52 +28,17 @@ from unmoor.model.kinds import PDBS
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.drain import (
-    drain,
-    forced_drain,
-    leaders,
-    pdb_advice,
-    pdb_bypass,
-    voluntary_drain,
-)
-from unmoor.policy.drain.rollout_deadline import is_still_protected
-from unmoor.policy.drift import rollout
-from unmoor.policy.pod_moves import (
-    availability,
-    batches,
-    decision,
-    last_replica,
-    leaving_nodes,
-    load_balancers,
-    optional_surge,
-    surge,
-    surge_failure,
-    surge_rule,
-)
-from unmoor.policy.pod_moves.floor import get_floor_if_limiting
-from unmoor.policy.pod_moves.floor_check import check_floor
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-    MoveContext,
-    PodMove,
-    VoluntaryDrain,
-)
+from unmoor.policy import drains
 from unmoor.policy.schedules import drain_timing
-from unmoor.policy.verdict import Method, Reason, Verdict
-from unmoor.policy.workloads import workload_health
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
-def build_drain(view: View, command: Disruption, node: Node, moment: Moment) -> VoluntaryDrain:
-    method, since = command.spec.method, command.status.phase_since or moment.wall
+def build_drain(view: View, command: Disruption, node: Node, moment: Moment) -> NodeDrain:
     deadline = forced_drain.get_deadline(view, node)
-    return VoluntaryDrain(
-        node,
-        method,
-        since,
-        command.moved,
+    return drains.build_drain(view, node, command.spec.method, moment, command)._replace(
+        started=command.status.phase_since or moment.wall,
+        moved=command.moved,
         left_s=deadline.get_remaining_s(moment.wall),
-        find_rollout=partial(rollout.describe_for_drain, view, node, command, moment),
         max_grace_s=deadline.max_grace_s,
     )
 
@@ -78,7 +60,8 @@ def check_surges(view: View, command: Disruption, node: Node, moment: Moment) ->
         return None
     ctx = build_context(view, command, node, moment)
     running = (pod for pod in view.pods_on(node.name) if not pod.is_deleting)
-    moves = ((pod, decision.decide(ctx, pod)) for pod in running if surge_rule.decide(ctx, pod))
+    failing = (pod for pod in running if decision.get_facts(ctx, pod).surge_has_failed)
+    moves = ((pod, decision.decide(ctx, pod)) for pod in failing)
     timed_out = ((pod, move) for pod, move in moves if move.action is MoveAction.KEEP)
     failed = [(pod, move) for pod, move in timed_out if move.reason is Reason.SURGE_FAILED]
     if not failed:
@@ -116,7 +99,7 @@ def delays_deletion(view: View, command: Disruption, node: Node, moment: Moment)
             return True
         if availability.has_returned(pod, command):
             continue
-        floor = check_floor(ctx, pod)
+        floor = decision.get_facts(ctx, pod).floor
         is_limited = floor and (floor.may_wait or optional_surge.may_be_needed(view, pod, floor))
         may_wait = is_limited and not ctx.drain.must_stop_waiting(pod)
         if not is_due and (may_wait or not (is_kept or move.action is MoveAction.EVICT)):
@@ -131,7 +114,9 @@ def needs_floors_after_deletion(
     view: View, command: Disruption, node: Node, moment: Moment
 ) -> bool:
     """A PDB that enforces a floor does not delay the deletion, but it can be removed later."""
-    guarded = (p for p in view.pods_on(node.name) if not p.is_deleting and drain.get_pdbs(view, p))
+    guarded = (
+        p for p in view.pods_on(node.name) if not p.is_deleting and pdb_checks.get_pdbs(view, p)
+    )
     floors = filter(None, (get_floor_if_limiting(view, pod) for pod in guarded))
     return any(floor.pods > 1 for floor in floors) or _must_start_deadline(
         view, command, node, moment
@@ -142,7 +127,7 @@ def _must_start_deadline(view: View, command: Disruption, node: Node, moment: Mo
     """A drain deadline counts from the deletion, so a stalled drain must not put that off."""
     if not (command.stall and can_cancel(view, command, node, moment)):
         return False
-    return drain.get_allowed_duration_s(view, node, moment) is not None
+    return drain_deadline.get_allowed_duration_s(view, node, moment) is not None
 
 
 def list_reachable_targets(view: View, node: Node) -> list[Pod]:
@@ -182,7 +167,7 @@ def _exceeds_pdb(view: View, evicted: list[Pod]) -> bool:
     used = Counter(
         pdb.key
         for pod in evicted
-        for pdb in drain.get_consumed_pdbs(view, pod)
+        for pdb in pdb_checks.get_consumed_pdbs(view, pod)
         if not (pdb_advice.selects_leader(view, pod, pdb) or pdb_bypass.is_allowed(view, pod))
     )
     return any(

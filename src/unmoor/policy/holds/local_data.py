@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads import workload_health
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.engine.pods import local_volumes
 from unmoor.engine.pods.local_volumes import LocalVolume
 from unmoor.model.core.node import Node
@@ -20,12 +22,10 @@ from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import max_wait
+from unmoor.policy import max_wait
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
-from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.workload_health import Workload
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Reason
 
 ENDS_WITH_WORK = "endsWithWork"
 """The evidence key of a hold that ends by itself, because the volume's pods run to completion."""

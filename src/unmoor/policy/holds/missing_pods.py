@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.recovery import workload_recovery
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy.holds import other_commands
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import workload_recovery
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Scope
+from unmoor.steps.verdict import Hold, Scope
 
 
 class _Missing(NamedTuple):

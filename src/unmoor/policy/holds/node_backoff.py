@@ -5,6 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from unmoor.drain.surges import surge, surge_eligibility, surge_failure, surge_pdbs
 from unmoor.model.core.node import Node
 from unmoor.model.failures import FailureCause
 from unmoor.model.moment import Moment, add_seconds, rfc3339
@@ -13,14 +14,8 @@ from unmoor.policy import backoffs
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import workload_waits
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import (
-    surge,
-    surge_eligibility,
-    surge_failure,
-    surge_pdbs,
-)
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import (
+from unmoor.steps.verdict import (
     EVENTUAL_METHODS,
     Ends,
     Evidence,

@@ -7,14 +7,14 @@ from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import do_not_disrupt
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.shutdown import status
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason, describe_until
+from unmoor.steps.verdict import Ends, Hold, Reason, describe_until
 
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 

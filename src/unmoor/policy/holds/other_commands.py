@@ -8,7 +8,7 @@ from unmoor.policy.context import concurrency
 from unmoor.policy.holds import circuit_breakers
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 
 def check_apply_only(ctx: HoldContext) -> Iterator[Hold]:

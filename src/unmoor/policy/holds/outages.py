@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from unmoor.policy.health import zone_outage
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, describe_until
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason, describe_until
 
 
 def check(ctx: HoldContext) -> Iterator[Hold]:

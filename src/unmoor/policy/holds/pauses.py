@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from unmoor.model import names
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.state import pause
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes import pause
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason, Scope, describe_until
+from unmoor.steps.verdict import Ends, Hold, Reason, Scope, describe_until
 
 
 def check_cluster(ctx: HoldContext) -> Iterator[Hold]:

@@ -8,24 +8,19 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.pdbs import leaders, pdb_advice, pdb_checks, pdb_deadlock
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
+from unmoor.policy import unready_pods
 from unmoor.policy.context import concurrency
-from unmoor.policy.drain import (
-    drain,
-    leaders,
-    pdb_advice,
-    pdb_deadlock,
-    rollout_deadline,
-    unready_pods,
-)
 from unmoor.policy.holds.deadline_overrides import explain_lasting_pdb
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Method, Reason
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterable[Hold]:
@@ -58,7 +53,7 @@ def _find(ctx: HoldContext, candidate: Candidate) -> Iterator[tuple[Hold, Iterab
             continue
         pdb_names = tuple(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
         has_multiple = len(pdbs) > 1
-        if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
+        if pdb_names in reported or not pdb_checks.is_blocked_by_pdbs(pod, pdbs):
             continue
         if not has_multiple and (
             concurrency.is_pdb_in_use(view, candidate, pod, pdbs[0])
@@ -71,7 +66,7 @@ def _find(ctx: HoldContext, candidate: Candidate) -> Iterator[tuple[Hold, Iterab
             yield from ((_build_without_standby(each), [pod]) for each in alone)
             continue
         reported.add(pdb_names)
-        message = drain.explain_pdb_block(view, pod, pdbs)
+        message = pdb_checks.explain_pdb_block(view, pod, pdbs)
         if has_multiple:
             hold = Hold(
                 Reason.MULTIPLE_PDBS,
@@ -85,7 +80,7 @@ def _find(ctx: HoldContext, candidate: Candidate) -> Iterator[tuple[Hold, Iterab
             continue
         if is_repair:
             message = _add_alternative(message, unready_pods.describe_remedy(view, node, pdbs[0]))
-        is_exhausted = drain.explain_outdated_status(pdbs[0], pod) is None
+        is_exhausted = pdb_checks.explain_outdated_status(pdbs[0], pod) is None
         yield _build(pdbs[0], message, is_exhausted=is_exhausted), _select(ctx, blocking, pdbs[0])
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
         hold = _build(pdb, pdb_deadlock.explain_deadlock(pdb), is_exhausted=False)

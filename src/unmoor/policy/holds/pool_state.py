@@ -8,12 +8,13 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter import unknown_values
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes import observe_mode, ownership, permission
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import observe_mode, permission, preconditions
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason, Scope
+from unmoor.steps.verdict import Ends, Hold, Reason, Scope
 
 
 def check_valid(ctx: HoldContext, pool: NodePool, _reason: str) -> Iterator[Hold]:
@@ -59,7 +60,7 @@ def _build_observed(ctx: HoldContext, cause: str) -> Hold:
 
 
 def check_owned_pool(ctx: HoldContext, pool: NodePool, _reason: str = "") -> Iterator[Hold]:
-    if cause := get_mode(ctx.view.identity).check_disruption(ctx.view, pool):
+    if cause := preconditions.check_disruption(ctx.view, pool):
         yield Hold(Reason.NOT_MANAGED, cause, "", Ends.BY_USER, has_event=False)
 
 

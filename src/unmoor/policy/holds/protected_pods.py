@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from unmoor.policy import pods
+from unmoor.drain import decision, pods
+from unmoor.drain.surges import surge_eligibility
+from unmoor.policy import do_not_disrupt, max_wait
 from unmoor.policy.context import unsimulated
-from unmoor.policy.drain import do_not_disrupt, max_wait
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.jobs import running_work
-from unmoor.policy.pod_moves import decision, surge_eligibility
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason, describe_until
+from unmoor.steps.verdict import Ends, Hold, Reason, describe_until
 
 
 def check_readable(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
@@ -62,7 +62,7 @@ def check_surges(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             yields_to_max_wait=move.yields_to_max_wait,
         )
         for pod in filter(ctx.cache.may_surge_keep_node, ctx.list_evictable(candidate))
-        if (move := decision.decide_before_drain(ctx.build_move_context(candidate), pod)).reason
+        if (move := decision.decide(ctx.build_move_context(candidate), pod)).reason
         is Reason.SURGE_BLOCKED
     )
     # Only the first few holds are read, and one without a deadline must be among them.

@@ -9,7 +9,7 @@ from unmoor.model import names
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.repair.pool_holds import find_hold
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Scope
+from unmoor.steps.verdict import Hold, Scope
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -3,27 +3,23 @@
 from collections.abc import Iterator
 from functools import partial
 
+from unmoor.drain import decision
+from unmoor.drain.context import MoveContext
+from unmoor.drain.facts import failing_successors, last_replica
+from unmoor.drain.facts.floor import describe_workload
+from unmoor.drain.facts.pod_facts import GivenFacts
+from unmoor.drain.messages import rulings
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads.workload_health import StartFailure
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import (
-    decision,
-    failing_successors,
-    last_replica,
-)
-from unmoor.policy.pod_moves.floor import describe_workload
-from unmoor.policy.pod_moves.types import (
-    MoveAction,
-    MoveContext,
-    PodMove,
-)
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
-from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.workload_health import StartFailure, Workload
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 
 def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
@@ -41,7 +37,7 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
         workload = last_replica.get_protected_workload(ctx.view, pod)
         if workload is None or not reported.isdisjoint(workload.controller_uids):
             continue
-        move = _apply_rollouts(ctx, moves, pod, workload)
+        move = _decide(ctx, moves, pod)
         if (
             move.action is MoveAction.KEEP
             and move.reason
@@ -60,24 +56,25 @@ def check(ctx: HoldContext, candidate: Candidate) -> Iterator[Hold]:
             )
 
 
-def _apply_rollouts(ctx: HoldContext, moves: MoveContext, pod: Pod, workload: Workload) -> PodMove:
-    """Decide on the pod. A rollout goes on despite one failing workload, but leaves its pods."""
-    view, move = ctx.view, decision.decide_before_drain(moves, pod)
-    if move.reason is Reason.PODS_CANNOT_START:
-        if (failure := moves.successors.get_failure(pod)) and failure.pull_node:
-            return failing_successors.keep(
-                pod, workload, name_halted_pool(view, failure, ctx.moment)
-            )
-        return move
+def _decide(ctx: HoldContext, moves: MoveContext, pod: Pod) -> PodMove:
+    view, given = ctx.view, GivenFacts(earlier_failure=_find_rollout_failure(ctx, moves, pod))
+    move = decision.decide(moves, pod, given)
+    failure = moves.successors.get_failure(pod) if move.reason is Reason.PODS_CANNOT_START else None
+    if failure and failure.pull_node:
+        return rulings.explain_failure(move, view, pod, name_halted_pool(view, failure, ctx.moment))
+    return move
+
+
+def _find_rollout_failure(ctx: HoldContext, moves: MoveContext, pod: Pod) -> StartFailure | None:
+    """A rollout goes on despite one failing workload, but leaves its pods."""
+    view = ctx.view
     pool = view.node_pool(moves.drain.node.node_pool_name)
-    if not (
-        pool and workload_health.is_serving(view, pod) and failing_successors.may_keep(moves, pod)
-    ):
-        return move
+    if pool is None or not failing_successors.may_keep(moves, pod):
+        return None
     find_failing = partial(rollout.find_failing_workloads, view, pool, ctx.moment)
-    failing = ctx.get_cached((_apply_rollouts, pool.name), find_failing)
+    failing = ctx.get_cached((_find_rollout_failure, pool.name), find_failing)
     cause = failing.get(describe_workload(view, pod))
-    return failing_successors.keep(pod, workload, StartFailure(cause)) if cause else move
+    return StartFailure(cause) if cause else None
 
 
 def name_halted_pool(view: View, failure: StartFailure, moment: Moment) -> StartFailure:

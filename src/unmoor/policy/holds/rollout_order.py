@@ -19,7 +19,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.drift import order, rollout, shared_halt
 from unmoor.policy.holds import deadline_ends
 from unmoor.policy.holds.types import HoldContext, Rule
-from unmoor.policy.verdict import Ends, Evidence, Hold, Method, Reason, Scope, describe_until
+from unmoor.steps.verdict import Ends, Evidence, Hold, Method, Reason, Scope, describe_until
 
 # The table imports this module, whose check runs the table for the nodes of other pools.
 lazy from unmoor.policy.holds import find, table

@@ -7,15 +7,15 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import MINUTE, rfc3339
-from unmoor.policy.drain import rollout_deadline
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, describe_until
+from unmoor.steps.verdict import Ends, Hold, Method, Reason, describe_until
 
 CONSOLIDATION_S = 10 * MINUTE
 """How long a consolidation is assumed to use the budget."""

@@ -8,6 +8,8 @@ stay too. After an unanswered request, later attempts ask before they launch any
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from unmoor.drain.pdbs import leaders
+from unmoor.drain.pdbs.leaders import LeaderPod
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
@@ -15,11 +17,9 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.moment import MINUTE, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy import backoffs
-from unmoor.policy.drain import leaders
-from unmoor.policy.drain.leaders import LeaderPod
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 TIMEOUT_S = 5 * MINUTE
 """A drain waits this long after its request, or after a standby has last moved."""

@@ -39,7 +39,7 @@ from unmoor.policy.holds.types import (
     Stage,
     Stages,
 )
-from unmoor.policy.verdict import DISRUPTION_METHODS, EVENTUAL_METHODS, Method, Reason
+from unmoor.steps.verdict import DISRUPTION_METHODS, EVENTUAL_METHODS, Method, Reason
 
 RELEASE, WAIT, RECHECK = Action.RELEASE, Action.WAIT, Action.RECHECK
 ALL_METHODS = DISRUPTION_METHODS

@@ -11,13 +11,13 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import rfc3339
-from unmoor.policy.drain import max_wait
+from unmoor.policy import max_wait
 from unmoor.policy.expiration import upcoming_windows
 from unmoor.policy.holds import held_drains
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.schedules import domains, drain_timing, pace, pod_windows, windows
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, describe_until
+from unmoor.steps.verdict import EVENTUAL_METHODS, Ends, Hold, Reason, describe_until
 
 
 def check_pool_windows(ctx: HoldContext, pool: NodePool, reason: str) -> Iterator[Hold]:

@@ -2,12 +2,15 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
-from functools import cached_property, partial
+from functools import cached_property
 from math import inf
 from typing import NamedTuple, cast
 
 import msgspec
 
+from unmoor.drain import pods
+from unmoor.drain.context import MoveContext, NodeDeadlines, NodeDrain
+from unmoor.drain.recovery import displaced_pods, stall
 from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.node import Node
@@ -17,20 +20,14 @@ from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool, with_disruption
 from unmoor.model.kinds import AnyResource
 from unmoor.model.moment import Moment
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods, pods
+from unmoor.policy import drains
 from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drift import rollout
-from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves import stall
-from unmoor.policy.pod_moves.types import (
-    MoveContext,
-    VoluntaryDrain,
-)
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
+from unmoor.steps.verdict import DISRUPTION_METHODS, Hold, Method, Reason, Scope
 
 
 class Stage(StrEnum):
@@ -257,11 +254,12 @@ class HoldContext:
         return self._evictable[1]
 
     def build_move_context(self, candidate: Candidate) -> MoveContext:
-        """The table applies the deadlines, so the decisions are made without them."""
-        view, node, moment = self.view, candidate.node, self.moment
-        find_rollout = partial(rollout.describe_for_drain, view, node, None, moment)
-        drain = VoluntaryDrain(node, self.method, find_rollout=find_rollout)
-        moves = MoveContext(view, drain, moment)
+        """A hold is found without deadlines, and ``workload_waits`` then applies them."""
+        drain = drains.build_drain(self.view, candidate.node, self.method, self.moment)
+        return self.to_move_context(drain._replace(deadlines=NodeDeadlines(), is_endless=True))
+
+    def to_move_context(self, drain: NodeDrain) -> MoveContext:
+        moves = MoveContext(self.view, drain, self.moment)
         moves.successors = self.cache.successors
         moves.availabilities = self.get_cached(MoveContext, dict)
         return moves

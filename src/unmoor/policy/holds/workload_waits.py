@@ -1,6 +1,6 @@
 """Gives each workload that keeps a node a wait of its own, and says when that wait is over.
 
-At its end, the hold gives way only if the table of ``pod_moves.decision`` would let the pod go.
+At its end, the hold gives way only if ``drain.table`` would let the pod go.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -8,6 +8,18 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from unmoor.drain import decision, table
+from unmoor.drain.clients import waits
+from unmoor.drain.context import MoveContext
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.facts import move_clock
+from unmoor.drain.facts.floor import describe_workload
+from unmoor.drain.facts.pod_facts import GivenFacts
+from unmoor.drain.messages import rulings
+from unmoor.drain.messages.rulings import Obstacle
+from unmoor.drain.surges import surge, surge_eligibility
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads.workload_health import StartFailure
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -17,23 +29,12 @@ from unmoor.model.kinds import PODS
 from unmoor.model.message import join_clauses
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.state.snapshot import View
+from unmoor.policy import drains, max_wait
 from unmoor.policy.context.candidate_cache import CandidateCache
-from unmoor.policy.drain import forced_drain, max_wait, waits
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.pod_moves import (
-    below_floor,
-    decision,
-    move_clock,
-    patience,
-    surge,
-    surge_eligibility,
-)
-from unmoor.policy.pod_moves.below_floor import Obstacle
-from unmoor.policy.pod_moves.floor import describe_workload
-from unmoor.policy.pod_moves.types import MoveContext
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Hold, Reason
+from unmoor.steps.verdict import Hold, Reason
 
 REASONS = decision.REPLICA_REASONS | {
     Reason.REPLICAS_LOST,
@@ -59,16 +60,13 @@ def _limit_for_workload(
     ctx: HoldContext, candidate: Candidate, hold: Hold, pod: Pod
 ) -> Hold | None:
     view, node, now = ctx.view, candidate.node, ctx.moment.wall
-    moves, workload = ctx.build_move_context(candidate), describe_workload(view, pod)
-    if patience.is_hard_end_near(moves, pod) or patience.is_about_to_expire(moves, pod):
-        return None
-    obstacle = below_floor.find_obstacle(moves, pod)
-    has_ended = patience.has_ended_for_row_6(moves, pod)
-    if hold.reason not in decision.REPLICA_REASONS:
-        # A short patience would end every backoff at once, so only the announced wait does.
-        has_ended = has_ended and max_wait.has_timed_out(view, node, now, workload)
-    may_be_canary = obstacle is Obstacle.CANARY and _may_be_canary(view, node, hold)
-    if has_ended and (obstacle is None or may_be_canary):
+    moves, workload = _build_context(ctx, node, hold, pod), describe_workload(view, pod)
+    given = GivenFacts(earlier_failure=StartFailure(hold.cause))
+    facts = decision.get_facts(moves, pod, given)
+    obstacle, has_ended = rulings.find_obstacle(facts), table.has_waited_in_vain(facts)
+    if obstacle is Obstacle.CANARY and _may_be_canary(view, node, hold):
+        facts = decision.get_facts(moves, pod, given._replace(may_be_canary=True))
+    if table.decide(facts).action is not MoveAction.KEEP:
         return None
     has_period = forced_drain.get_grace_period_s(view, node) is not None
     if obstacle is None or has_period:
@@ -80,6 +78,15 @@ def _limit_for_workload(
             return limited
         return replace(limited, note=f"{limited.note}, if a canary has passed by then")
     return replace(hold, note=join_clauses(hold.note, obstacle.note))
+
+
+def _build_context(ctx: HoldContext, node: Node, hold: Hold, pod: Pod) -> MoveContext:
+    """A short patience would end every backoff at once, so only the announced wait ends those."""
+    view, workload = ctx.view, describe_workload(ctx.view, pod)
+    is_backoff = hold.reason not in decision.REPLICA_REASONS
+    is_endless = is_backoff and not max_wait.has_timed_out(view, node, ctx.moment.wall, workload)
+    drain = drains.build_drain(view, node, ctx.method, ctx.moment)
+    return ctx.to_move_context(drain._replace(is_endless=is_endless))
 
 
 def _get_restart(moves: MoveContext, pod: Pod) -> datetime:

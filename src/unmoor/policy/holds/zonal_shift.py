@@ -13,7 +13,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.health.zone_outage import find_replacement_zones
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 
 def check(_: HoldContext, candidate: Candidate) -> Iterator[Hold]:

@@ -21,6 +21,10 @@ from functools import cached_property
 from math import isfinite
 from typing import NamedTuple
 
+from unmoor.drain.clients import waits
+from unmoor.drain.deadlines import drain_deadline, forced_drain, rollout_deadline
+from unmoor.drain.workloads import workload_health
+from unmoor.drain.workloads.pod_groups import Gang, get_gang, get_group
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
 from unmoor.model.config.parsers import AUTO
@@ -34,12 +38,10 @@ from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.drain import drain, forced_drain, max_wait, rollout_deadline, waits
+from unmoor.policy import max_wait
 from unmoor.policy.jobs import job_failure, pod_progress
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
-from unmoor.policy.workloads import workload_health
-from unmoor.policy.workloads.pod_groups import Gang, get_gang, get_group
+from unmoor.steps.verdict import EVENTUAL_METHODS, FORCING_METHODS, Reason
 
 SETTING = "unmoor.runningJobs"
 REMEDY = f"wait for it to finish, set {SETTING} to {EVICT}, or {workload_health.OPT_OUT_REMEDY}"
@@ -128,7 +130,7 @@ def get_cut_off_s(view: View, node: Node, pod: Pod, moment: Moment) -> float:
     """Return how much of a terminating pod's grace period a drain that begins now would cut."""
     if (stops_by := pod.stops_by) is None:
         return 0.0
-    limit_s = drain.get_allowed_duration_s(view, node, moment)
+    limit_s = drain_deadline.get_allowed_duration_s(view, node, moment)
     left_s = (stops_by - moment.wall).total_seconds()
     return 0.0 if limit_s is None else max(left_s - max(limit_s, 0.0), 0.0)
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads.pod_constraints import get_required_affinity
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import filter_one_node
 from unmoor.engine.pods import volumes
@@ -23,7 +24,6 @@ from unmoor.model.core.workload import DAEMON_TOLERATIONS, DaemonSet
 from unmoor.model.kinds import DAEMON_SETS
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workloads.pod_constraints import get_required_affinity
 
 PENDING_TIMEOUT_S = 10 * MINUTE
 """A pod that has got no new node in this time is taken to have no other place."""

@@ -6,23 +6,25 @@ for as long as the node is due. A pause restarts all of them, because a paused n
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from unmoor.drain.clients import waits
+from unmoor.drain.clients.waits import Wait
+from unmoor.drain.deadlines import forced_drain, rollout_deadline
 from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state import pause
+from unmoor.model.state.ownership import is_being_removed
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import forced_drain, max_wait, rollout_deadline, waits
-from unmoor.policy.drain.waits import Wait
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import deadline_ends, deadline_schedule, rollout_order, workload_waits
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import waiting
-from unmoor.policy.modes import observe_mode, pause
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.modes.ownership import is_being_removed
+from unmoor.policy.modes import observe_mode, preconditions
 from unmoor.policy.types import Candidate, CandidateResult
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 _PROTECTIONS = frozenset({Reason.DO_NOT_DISRUPT, Reason.DO_NOT_EVICT})
 
@@ -132,7 +134,7 @@ def _is_paused(ctx: DisruptionContext, node: Node) -> bool:
 def _is_due(ctx: DisruptionContext, node: Node) -> bool:
     view = ctx.view
     claim, pool = ctx.candidate_cache.get_node_claim(node), view.node_pool(node.node_pool_name)
-    if claim is None or pool is None or get_mode(view.identity).check_disruption(view, pool):
+    if claim is None or pool is None or preconditions.check_disruption(view, pool):
         return False
     return any(
         not spec.should_disrupt(Candidate(node, claim, pool), ctx.moment).is_blocking

@@ -26,7 +26,7 @@ from unmoor.policy.types import (
     reject_candidate,
     to_verdict,
 )
-from unmoor.policy.verdict import Ends, Method, Reason, Verdict
+from unmoor.steps.verdict import Ends, Method, Reason, Verdict
 
 
 def propose(ctx: DisruptionContext) -> Proposal:

@@ -22,7 +22,7 @@ from unmoor.policy.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def propose(ctx: DisruptionContext, among: Container[str] | None = None) -> Proposal:

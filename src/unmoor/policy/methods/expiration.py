@@ -4,19 +4,19 @@ It acts on the NodeClaim's ``Expired`` condition. Like the other methods, it res
 PDBs and do-not-disrupt pods block it unless the NodeClaim has a ``terminationGracePeriod``.
 """
 
+from unmoor.drain.deadlines import lifetime
 from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy.budgets import budgets
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import lifetime
 from unmoor.policy.expiration.expiry import EXPIRES_SOON
 from unmoor.policy.replacement import rolling_replacement
 from unmoor.policy.replacement.rolling_replacement import RollingMethod
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate, Proposal, accept_candidate, reject_candidate
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 def propose(ctx: DisruptionContext) -> Proposal:

@@ -34,7 +34,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.methods import registry, timers, unused_nodes
 from unmoor.policy.modes.observe_mode import is_left_to_observer
 from unmoor.policy.types import Proposal
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 FIRST_DELAY_S = 30.0
 MAX_DELAY_S = 1 * MINUTE

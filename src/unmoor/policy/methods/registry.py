@@ -17,6 +17,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
 from unmoor.policy.consolidation import long_rollouts, rollout_wait
@@ -28,7 +29,6 @@ from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import Action, HoldContext
 from unmoor.policy.methods import drift, emptiness, expiration, repair, unused_nodes
-from unmoor.policy.modes.modes import get_mode
 from unmoor.policy.replacement.rolling_replacement import RollingMethod, find_due_nodes
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.selection import eligibility
@@ -42,7 +42,7 @@ from unmoor.policy.types import (
     Proposal,
     to_verdict,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 type CommandValidator = Callable[
     [DisruptionContext, Disruption, Sequence[Candidate]], Verdict | None

@@ -15,10 +15,10 @@ from unmoor.model.duration import format_duration
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
+from unmoor.policy import unready_pods
 from unmoor.policy.budgets import budgets
 from unmoor.policy.command_reasons import format_reason
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import unready_pods
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_verdicts
 from unmoor.policy.holds.types import HoldContext
@@ -37,7 +37,7 @@ from unmoor.policy.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 _NO_ROOM = frozenset({Reason.NODE_POOL_CONSTRAINT, Reason.PODS_UNSCHEDULABLE})
 

@@ -7,14 +7,14 @@ from collections.abc import Container, Sequence
 from datetime import datetime
 from math import inf
 
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.cooldown import find_workload_cooldowns
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.expiration import expiry
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 _NOT_EXPIRED = frozenset({Reason.NOT_EXPIRED, Reason.NOT_CONFIGURED})
 

@@ -13,7 +13,7 @@ from unmoor.policy.methods import drift
 from unmoor.policy.replacement.rolling_replacement import find_due_nodes
 from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate, Command
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 
 def find_unused(ctx: DisruptionContext, command: Command) -> set[str]:

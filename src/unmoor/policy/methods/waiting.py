@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.facts import pod_protection
 from unmoor.model import names, resources
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
@@ -27,8 +29,8 @@ from unmoor.model.kinds import NODES
 from unmoor.model.moment import HOUR, Moment, rfc3339
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
+from unmoor.policy import do_not_disrupt, max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt, forced_drain, max_wait, pod_protection
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import local_data, table
 from unmoor.policy.holds.find import find_holds
@@ -42,7 +44,7 @@ from unmoor.policy.replacement import gangs, rolling_replacement
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection import eligibility
 from unmoor.policy.types import Candidate, CandidateResult, CandidateScan
-from unmoor.policy.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, FORCING_METHODS, Ends, Reason, Verdict
 
 SETTING = "unmoor.maxWaitingRatio"
 MIN_HORIZON_S = 72 * HOUR

@@ -4,8 +4,9 @@ from typing import Literal
 
 from unmoor.model import handover, names
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import observe_mode, permission
+from unmoor.policy.modes import permission
 
 State = Literal["served", "observed", "annotation-missing", "budget-missing"]
 
@@ -17,7 +18,7 @@ def get_state(view: View, pool: NodePool) -> State | None:
         return "annotation-missing" if half == "annotation" else "budget-missing"
     if not handover.is_handed_over(annotations, budgets):
         return None
-    is_observed = view.identity.is_observing or observe_mode.has_observe_annotation(pool)
+    is_observed = view.identity.is_observing or pause.has_observe_annotation(pool)
     return "observed" if is_observed else "served"
 
 

@@ -16,7 +16,7 @@ in the observing pass. They consume budgets for as long as a real command would 
 
 import msgspec
 
-from unmoor.model import names, spelling
+from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
@@ -24,8 +24,9 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import MINUTE, Moment
 from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.pause import has_observe_annotation
 from unmoor.model.state.snapshot import View
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 SETTING = "unmoor.observe"
 MAX_ACTIVE_OBSERVED = 200
@@ -55,10 +56,6 @@ def is_any_observed(view: View) -> bool:
         or bool(view.settings.observe)
         or any(has_observe_annotation(p) for p in view.all(NODE_POOLS).values())
     )
-
-
-def has_observe_annotation(node_pool: NodePool) -> bool:
-    return spelling.get_word(node_pool.metadata.annotations, names.OBSERVE) not in {"", names.FALSE}
 
 
 def with_observed_conditions(view: View, node_claim: NodeClaim) -> NodeClaim:

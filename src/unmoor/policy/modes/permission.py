@@ -10,9 +10,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import LEASES
 from unmoor.model.memo import memoize_object
 from unmoor.model.moment import Moment
+from unmoor.model.state import pause
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.modes import karpenter_lease, observe_mode
+from unmoor.policy.modes import karpenter_lease
 
 LEASE_SETTING = "unmoor.requireKarpenterLease"
 
@@ -53,7 +54,7 @@ def get_karpenter_remedy(status: karpenter_lease.KarpenterStatus) -> str:
 def is_left_to_controller(view: View, pool: NodePool) -> bool:
     """Return whether this process is an observer that skips the pool because it is adopted."""
     is_acted_on = view.identity.is_observing and is_handed_over(pool)
-    return is_acted_on and not observe_mode.has_observe_annotation(pool)
+    return is_acted_on and not pause.has_observe_annotation(pool)
 
 
 def describe_missing_hash(pool: NodePool) -> tuple[str, str] | None:
@@ -82,7 +83,7 @@ def _check_pool(view: View, pool: NodePool) -> str:
     """Return why the pool is left to Karpenter. Observing needs no handover."""
     if pool.spec.replicas is not None:
         return f"{pool.display_name} has spec.replicas, so Karpenter keeps it at its size"
-    is_observed = view.identity.is_observing or observe_mode.has_observe_annotation(pool)
+    is_observed = view.identity.is_observing or pause.has_observe_annotation(pool)
     if not (is_observed or is_handed_over(pool)):
         return f"{pool.display_name} is not handed over: run unmoor adopt {pool.display_ref}"
     return ": ".join(describe_missing_hash(pool) or ())

@@ -15,6 +15,7 @@
 
 import msgspec
 
+from unmoor.drain import pods
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -23,10 +24,9 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import DOES_NOT_EXIST
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
-from unmoor.policy import pods
-from unmoor.policy.modes import ownership
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 
 class PendingPods(msgspec.Struct, frozen=True):

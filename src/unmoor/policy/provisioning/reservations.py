@@ -13,6 +13,8 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.pods import has_ephemeral_volume
+from unmoor.drain.recovery import displaced_pods
 from unmoor.engine.cluster_state import (
     ClusterState,
     NodeClaimTemplate,
@@ -32,11 +34,9 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
-from unmoor.policy import displaced_pods
-from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings, pool_rules
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
-from unmoor.policy.verdict import Verdict
+from unmoor.steps.verdict import Verdict
 
 NODE_CLAIM_PREFIX = "machine/"
 """Marks a claim among the destinations in a Disruption, in every API version."""

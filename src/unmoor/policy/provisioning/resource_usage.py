@@ -20,8 +20,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.resources import Resources
+from unmoor.model.state.ownership import is_managed_node, is_managed_node_claim
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.ownership import is_managed_node, is_managed_node_claim
 
 type _Quantities = tuple[tuple[str, str | float], ...]
 type _CapacityKey = tuple[_Quantities, _Quantities, bool]

@@ -17,8 +17,8 @@ from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.state.ownership import is_managed_node
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.ownership import is_managed_node
 
 
 def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:

@@ -21,10 +21,10 @@ from unmoor.model.device_resources import SERVES_EXTENDED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment, add_seconds, to_utc
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, FieldProblem, truncate_text
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.verdict import Method
+from unmoor.steps.verdict import Method
 
 FIELD = f"metadata.annotations[{names.REPAIR}]"
 INITIALIZATION_TIMEOUT_S = 1800.0

@@ -29,7 +29,7 @@ from unmoor.policy.health.node_recovery import get_recovery_time, has_started
 from unmoor.policy.health.zone_outage import DELETE_AFTER_RESCUE
 from unmoor.policy.repair import node_health
 from unmoor.policy.repair.node_health import Fault
-from unmoor.policy.verdict import Ends, Hold, Method, Reason, describe_until
+from unmoor.steps.verdict import Ends, Hold, Method, Reason, describe_until
 
 MAX_UNHEALTHY_PERCENT = 20
 RECOVERY_S = 600.0

@@ -12,7 +12,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.schedules import domains
 from unmoor.policy.schedules.domains import Domain
 from unmoor.policy.types import Candidate, CandidateScan, reject_candidate
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 BRIEF_S = 10 * MINUTE
 """A wait without a known end holds up other domains for this long after the last command."""

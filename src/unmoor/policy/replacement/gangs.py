@@ -7,9 +7,11 @@ static.
 
 from collections.abc import Sequence
 
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.pdbs import pdb_deadlock
 from unmoor.model.formatting import format_names
+from unmoor.policy import max_wait
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import forced_drain, max_wait, pdb_deadlock
 from unmoor.policy.jobs import running_work
 from unmoor.policy.selection import batches, eligibility
 from unmoor.policy.types import (
@@ -18,7 +20,7 @@ from unmoor.policy.types import (
     CandidateScan,
     RemovalRejection,
 )
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 
 def list_linked_nodes(ctx: DisruptionContext, candidate: Candidate) -> list[str]:

@@ -7,16 +7,16 @@ has to switch over again.
 from collections.abc import Container, Iterator
 from functools import cached_property
 
+from unmoor.drain.pdbs import leaders
+from unmoor.drain.pdbs.leaders import LeaderPod
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DISRUPTIONS, PDBS
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import leaders
-from unmoor.policy.drain.leaders import LeaderPod
 from unmoor.policy.holds import other_commands
 from unmoor.policy.replacement.domain_order import BRIEF_S, DomainOrder
 from unmoor.policy.types import Candidate, CandidateScan
-from unmoor.policy.verdict import Ends, Hold, Reason
+from unmoor.steps.verdict import Ends, Hold, Reason
 
 
 class LeaderOrder:

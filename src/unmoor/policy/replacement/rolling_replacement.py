@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from unmoor.drain.deadlines import forced_drain
+from unmoor.drain.pdbs import pdb_deadlock
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.core.node import Node
@@ -26,12 +28,13 @@ from unmoor.model.failures import FailureCause
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
+from unmoor.model.state.modes import get_mode
+from unmoor.policy import max_wait
 from unmoor.policy.command_reasons import format_reason, strip_names
 from unmoor.policy.context import unsimulated
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import buffer_room, capacity_reservations, committed_capacity, pool_limits
 from unmoor.policy.cost.removal import Removal, reject_infeasible, reject_unschedulable
-from unmoor.policy.drain import forced_drain, max_wait, pdb_deadlock
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import (
     budget_accounting,
@@ -41,7 +44,7 @@ from unmoor.policy.holds import (
 )
 from unmoor.policy.holds.types import Deadline
 from unmoor.policy.modes import observe_mode
-from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
+from unmoor.policy.modes.soft_taint_choice import is_ranked, uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.repair import node_health
 from unmoor.policy.replacement import (
@@ -72,7 +75,7 @@ from unmoor.policy.types import (
     build_proposal,
     to_verdict,
 )
-from unmoor.policy.verdict import Ends, Method, Reason, Verdict
+from unmoor.steps.verdict import Ends, Method, Reason, Verdict
 lazy from unmoor.policy.replacement import rollout_repack
 
 SLOW_STOP_S = 60

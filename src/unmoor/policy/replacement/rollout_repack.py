@@ -24,6 +24,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads import pod_groups
 from unmoor.engine.cluster_state import NodeClaimTemplate
 from unmoor.engine.limits import get_usage
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
@@ -46,7 +47,6 @@ from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, pr
 from unmoor.policy.schedules import pace
 from unmoor.policy.selection.availability import Availability, find_spread_workload
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import pod_groups
 
 MAX_TRIALS, MAX_TRIAL_PODS = 24, 1_500
 """A command gets fewer trials if they would place more pods than this in all."""

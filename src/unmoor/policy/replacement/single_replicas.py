@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import lifetime
 from unmoor.engine.results import SchedulingResult, placeholder_name
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -32,9 +33,9 @@ from unmoor.policy.context.node_fit import NodeFit
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.context.work import SCORE_COST
 from unmoor.policy.cost.cost import is_known_outage
-from unmoor.policy.drain import lifetime
 from unmoor.policy.drift import rollout
-from unmoor.policy.modes.modes import get_mode, uses_soft_taints
+from unmoor.policy.modes import preconditions
+from unmoor.policy.modes.soft_taint_choice import uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.replacement.wave_queues import is_slow_workload
 from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
@@ -69,7 +70,7 @@ def find_avoided_nodes(ctx: DisruptionContext, pods: Sequence[Pod]) -> set[str]:
 def _list_outdated(ctx: DisruptionContext) -> list[Node]:
     view, outdated = ctx.view, list[Node]()
     for pool in view.sorted(NODE_POOLS):
-        if not uses_soft_taints(view, pool) or get_mode(view.identity).check_disruption(view, pool):
+        if not uses_soft_taints(view, pool) or preconditions.check_disruption(view, pool):
             continue
         if rollout.find_halt(view, pool, ctx.moment):
             continue  # The old nodes are the ones that are known to work.

@@ -24,7 +24,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost import pool_limits
 from unmoor.policy.replacement import unknown_types
 from unmoor.policy.types import Candidate, RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 _ONE_NODE_CLAIM = NodePoolHold("it replaces its nodes one for one", allows_probe=True)
 

@@ -48,11 +48,11 @@ from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
 from unmoor.model.requirement import IN, NOT_IN, Requirement, Requirements
 from unmoor.model.resources import Resources
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy import backoffs
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
-from unmoor.policy.modes.modes import get_mode
 
 MAX_HALVINGS = 5
 """The pool's types may be too small for all pods together, so each failure halves the placeholder.

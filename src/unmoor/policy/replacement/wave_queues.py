@@ -9,26 +9,27 @@ from collections.abc import Iterator
 from math import inf
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import forced_drain, reclaim
+from unmoor.drain.facts import availability
+from unmoor.drain.facts.availability import ReplicaState
+from unmoor.drain.facts.floor import get_floor
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads import pod_groups
+from unmoor.drain.workloads.workload_health import Workload, get_workload
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import MINUTE, Moment, add_seconds, rfc3339
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.backoffs import MAX_MIN_READY_S
 from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import forced_drain, reclaim
 from unmoor.policy.holds import other_commands
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import availability, surge_eligibility
-from unmoor.policy.pod_moves.availability import ReplicaState
-from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.schedules import durations, pace
 from unmoor.policy.schedules.durations import USUAL_STOP_S, Limit
 from unmoor.policy.types import Candidate
-from unmoor.policy.verdict import FORCING_METHODS, Ends, Hold, Method, Reason
-from unmoor.policy.workloads import pod_groups
-from unmoor.policy.workloads.workload_health import Workload, get_workload
+from unmoor.steps.verdict import FORCING_METHODS, Ends, Hold, Method, Reason
 
 SOON_S = 5 * MINUTE
 """It is well above the time of a launch, so the next replacement is ready before the queue ends."""

@@ -12,12 +12,12 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from unmoor.drain.workloads import workload_health
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.rescheduling.remaining_pods import RemainingPods
 from unmoor.policy.schedules import durations
-from unmoor.policy.workloads import workload_health
 
 TOLERANCE_S = 30.0
 """The order may prolong a command by this much, so that pods which start quickly keep to it."""

@@ -22,6 +22,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts import last_replica
+from unmoor.drain.facts.floor import get_floor_if_limiting
+from unmoor.drain.pdbs import pdb_checks, pdb_deadlock
+from unmoor.drain.pdbs.pdb_deadlock import Deadlock, PdbLookup
+from unmoor.drain.surges import surge_eligibility
+from unmoor.drain.workloads.pod_constraints import list_repelled, list_selectors
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import iter_feasible_nodes, topology_from_cache
@@ -44,17 +50,12 @@ from unmoor.model.kinds import PODS
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.names import SURGE
+from unmoor.model.state import ownership
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
-from unmoor.policy.drain import drain, pdb_deadlock
-from unmoor.policy.drain.pdb_deadlock import Deadlock, PdbLookup
-from unmoor.policy.modes import ownership
-from unmoor.policy.pod_moves import last_replica, surge_eligibility
-from unmoor.policy.pod_moves.floor import get_floor_if_limiting
 from unmoor.policy.rescheduling.drain_simulation import Drain, as_drained, list_nodes
 from unmoor.policy.rescheduling.remaining_pods import make_group_lookup
-from unmoor.policy.workloads.pod_constraints import list_repelled, list_selectors
 
 
 class TopologyDeadlock(NamedTuple):
@@ -114,7 +115,9 @@ def build_replica_waits(view: View, node_names: Sequence[str], moment: Moment) -
             ),
         )
         waits |= {key: (*waits.get(key, ()), wait) for key in ready}
-    return (lambda pod: (*drain.get_pdbs(view, pod), *waits.get(pod.key, ()))) if waits else None
+    return (
+        (lambda pod: (*pdb_checks.get_pdbs(view, pod), *waits.get(pod.key, ()))) if waits else None
+    )
 
 
 def select_pods_at_risk(
@@ -136,7 +139,7 @@ def select_pods_at_risk(
     if not any(selectors.values()):
         return []
     repelling = [(pod, selector) for pod in pods for selector in list_repelled(view, pod)]
-    get_pdbs = get_pdbs or partial(drain.get_pdbs, view)
+    get_pdbs = get_pdbs or partial(pdb_checks.get_pdbs, view)
     pdbs = {pod.key: [pdb for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)] for pod in pods}
     counts = Counter(pdb.key for covering in pdbs.values() for pdb in covering)
     repelled = {selector.content: selector for _, selector in repelling}.values()
@@ -197,7 +200,10 @@ class DeadlockCheck(NamedTuple):
         Evictions under one PDB race with each other, so several orders are simulated, and the drain
         must finish in all of them.
         """
-        nodes, get_pdbs = self._build_nodes(pods), get_pdbs or partial(drain.get_pdbs, self.view)
+        nodes, get_pdbs = (
+            self._build_nodes(pods),
+            get_pdbs or partial(pdb_checks.get_pdbs, self.view),
+        )
         if found := self._find_surge_without_room(pods, nodes):
             return found
         for order in _list_orders(pods):
@@ -256,7 +262,7 @@ class DeadlockCheck(NamedTuple):
         node, view = self.view.node(name), self.view
         if node is None or not node.is_deleting or not ownership.is_managed_node(view, node):
             return False
-        return not any(drain.get_consumed_pdbs(view, pod) for pod in view.pods_on(name))
+        return not any(pdb_checks.get_consumed_pdbs(view, pod) for pod in view.pods_on(name))
 
 
 def _list_orders(pods: Sequence[Pod]) -> Iterator[Sequence[Pod]]:

@@ -13,6 +13,9 @@ from typing import NamedTuple, cast
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.deadlines import drain_deadline
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.pods import is_stateful, tolerates_cordon
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_one_node
@@ -40,13 +43,11 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority, PartialDrain
 from unmoor.model.label_aliases import add_aliases
 from unmoor.model.resources import shortfall
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
 from unmoor.policy.context.work import PREDICTION_BUDGET, SCORE_COST
-from unmoor.policy.drain import drain
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pods import is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.eviction_order import (
     build_eviction_waves,
     make_batch_key,
@@ -430,8 +431,8 @@ def _is_deadline_near(ctx: DisruptionContext, name: str) -> bool:
     view, node = ctx.view, ctx.view.node(name)
     if node is None:
         return False
-    return drain.is_deadline_near(
-        view, view.pods_on(name), drain.get_allowed_duration_s(view, node, ctx.moment)
+    return drain_deadline.is_deadline_near(
+        view, view.pods_on(name), drain_deadline.get_allowed_duration_s(view, node, ctx.moment)
     )
 
 
@@ -575,7 +576,8 @@ def _promote_owners(
             kind=owner.qualified_kind, namespace=pod.namespace, name=owner.name, uid=owner.uid
         )
         for pod in unschedulable
-        if (owner := pod.metadata.controller) and not (drain.get_tier(pod) or tolerates_cordon(pod))
+        if (owner := pod.metadata.controller)
+        and not (drain_plan.get_tier(pod) or tolerates_cordon(pod))
     }
     others = [priority for priority in priorities if priority.uid not in promoted]
     if not promoted:

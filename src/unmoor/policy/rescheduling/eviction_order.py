@@ -31,6 +31,20 @@ from math import inf, log
 
 import msgspec
 
+from unmoor.drain import decision
+from unmoor.drain.context import MoveContext
+from unmoor.drain.deadlines import drain_deadline, reclaim
+from unmoor.drain.evictions import drain_plan
+from unmoor.drain.evictions.drain_plan import DrainPlan, get_tier
+from unmoor.drain.facts import batches, last_replica
+from unmoor.drain.facts.availability import Availability
+from unmoor.drain.facts.batches import get_batch_size
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
+from unmoor.drain.recovery import workload_recovery
+from unmoor.drain.surges import surge_eligibility, surge_start
+from unmoor.drain.table import MoveAction
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.pods.size_class import MAX_SMALL_MILLICORES, size_class
 from unmoor.model import kinds
@@ -43,21 +57,7 @@ from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
-from unmoor.policy.drain import drain, reclaim
-from unmoor.policy.drain.drain import DrainPlan, get_tier
 from unmoor.policy.holds import held_drains
-from unmoor.policy.pod_moves import (
-    batches,
-    decision,
-    last_replica,
-    surge_eligibility,
-    surge_start,
-    workload_recovery,
-)
-from unmoor.policy.pod_moves.availability import Availability
-from unmoor.policy.pod_moves.batches import get_batch_size
-from unmoor.policy.pod_moves.types import MoveAction, MoveContext
-from unmoor.policy.pods import has_ephemeral_volume, is_stateful, tolerates_cordon
 from unmoor.policy.rescheduling.critical_path import CriticalPath
 from unmoor.policy.rescheduling.remaining_pods import (
     RemainingPods,
@@ -67,8 +67,7 @@ from unmoor.policy.rescheduling.remaining_pods import (
     is_workload,
     make_group_lookup,
 )
-from unmoor.policy.verdict import Method
-from unmoor.policy.workloads.workload_health import Workload
+from unmoor.steps.verdict import Method
 
 ORDERING_TIMEOUT_S = 60.0
 """Pods stop waiting for each other this long after the nodes are deleted. If the command lists
@@ -97,7 +96,7 @@ def order_workloads(
         for name in sorted(node_names)
         for pod in simulation.get_displaced_pods(name)
         if (owner := pod.metadata.controller) and pod.node_name == name
-        if not (drain.get_tier(pod) or tolerates_cordon(pod))
+        if not (drain_plan.get_tier(pod) or tolerates_cordon(pod))
     }
     prices = [simulation.get_core_price(pod) for _, pod in pods.values()]
     lowest = min(prices, default=inf)
@@ -163,7 +162,7 @@ def build_eviction_waves(
     kept = last_replica.predict_kept_pods(view, node_names, pods, ctx.moment)
     for pod in sorted(pods, key=lambda pod: (pod.uid in kept, rank(pod))):
         group, batch = groups[pod.key], 0
-        for pdb in drain.get_consumed_pdbs(view, pod):
+        for pdb in pdb_checks.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
         # Other pods wait for the workloads in ``priorities``, so their batches need no simulation.
@@ -172,7 +171,7 @@ def build_eviction_waves(
             batch = max(batch, evicted[group, ("", owner.uid)] // limit)
             evicted[group, ("", owner.uid)] += 1
         batch = max(batch, int(pod.uid in kept))
-        waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
+        waves.setdefault((drain_plan.get_tier(pod), group, batch), []).append(pod)
     if is_reversed:
         for (_, _, batch), wave in waves.items():
             wave.reverse()
@@ -209,7 +208,7 @@ def apply_eviction_order(
     command = view.disruption(node.disruption)
     if command is None or not plan.to_evict:
         return plan
-    if drain.is_deadline_near(view, view.pods_on(node.name), left_s):
+    if drain_deadline.is_deadline_near(view, view.pods_on(node.name), left_s):
         return plan
     plan = _leave_pdbs_to_earlier_nodes(view, command, node, plan, moment)
     if not _is_ordering_active(view, command, moment):
@@ -286,7 +285,7 @@ def _leave_pdbs_to_earlier_nodes(
         pod.uid
         for pod in retried
         if (owner := pod.metadata.controller)
-        for pdb in drain.get_consumed_pdbs(view, pod)
+        for pdb in pdb_checks.get_consumed_pdbs(view, pod)
         if 0 < pdb.status.disruptions_allowed <= count_ahead(owner.uid)
     }
     due = tuple(pod for pod in plan.to_evict if pod.uid not in held)
@@ -418,6 +417,6 @@ def _is_still_rejected(view: View, pod: Pod) -> bool:
     """
     if (problem := _get_eviction_problem(view, pod)) is None:
         return False
-    pdbs = drain.get_pdbs(view, pod)
+    pdbs = pdb_checks.get_pdbs(view, pod)
     is_pdb_rejection = bool(pdbs) and problem.kind is ProblemKind.TOO_MANY_REQUESTS
-    return not is_pdb_rejection or drain.is_blocked_by_pdbs(pod, pdbs)
+    return not is_pdb_rejection or pdb_checks.is_blocked_by_pdbs(pod, pdbs)

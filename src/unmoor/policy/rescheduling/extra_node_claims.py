@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from unmoor.drain.pdbs.pdb_deadlock import PdbLookup
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
@@ -19,7 +20,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain.pdb_deadlock import PdbLookup
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.rescheduling import deadlock_check, drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult

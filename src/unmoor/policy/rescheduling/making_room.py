@@ -9,6 +9,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from unmoor.drain.recovery.displaced_pods import list_present
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.pods.replacement import predict_replacement
@@ -19,7 +20,6 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation, is_reschedulable
-from unmoor.policy.displaced_pods import list_present
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,

@@ -5,6 +5,8 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from unmoor.drain.pdbs.pdb_deadlock import PdbLookup
+from unmoor.drain.workloads import pod_groups
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
@@ -12,12 +14,11 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
+from unmoor.policy import unready_pods
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import is_reschedulable
 from unmoor.policy.context.work import FILTER_COST, MAX_STEP_SHARE, PREDICTION_BUDGET, SCORE_COST
 from unmoor.policy.cost import buffer_room
-from unmoor.policy.drain import unready_pods
-from unmoor.policy.drain.pdb_deadlock import PdbLookup
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.repair import node_health
 from unmoor.policy.rescheduling import (
@@ -39,8 +40,7 @@ from unmoor.policy.rescheduling.eviction_order import order_workloads
 from unmoor.policy.rescheduling.making_room import predict_partial_drains
 from unmoor.policy.selection.causes import list_stranded_pods
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads import pod_groups
+from unmoor.steps.verdict import Reason
 
 __all__ = [
     "HELD_NODE",

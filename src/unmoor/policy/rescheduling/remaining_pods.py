@@ -8,6 +8,9 @@ holds nothing that depends on the time or on observations.
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
 
+from unmoor.drain.evictions.drain_plan import get_tier
+from unmoor.drain.pods import tolerates_cordon
+from unmoor.drain.recovery import workload_recovery
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.pods.size_class import size_class
 from unmoor.model.core.meta import Key, Object
@@ -18,9 +21,6 @@ from unmoor.model.kinds import KINDS, NODES, PODS, STATEFUL_SETS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
-from unmoor.policy.drain.drain import get_tier
-from unmoor.policy.pod_moves import workload_recovery
-from unmoor.policy.pods import tolerates_cordon
 
 
 def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:

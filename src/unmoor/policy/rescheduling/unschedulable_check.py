@@ -17,6 +17,9 @@ In small clusters, all of consolidation's removals are simulated.
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.pods import has_ephemeral_volume, tolerates_cordon
+from unmoor.drain.workloads.pod_constraints import get_required_affinity
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.pods.affinity_terms import PodIndex, PodSelector, build_term
@@ -33,8 +36,6 @@ from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation
-from unmoor.policy.drain import drain
-from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.drain_simulation import (
     Drain,
     DrainSimulation,
@@ -48,7 +49,6 @@ from unmoor.policy.rescheduling.drain_simulation import (
     simulate_remainder,
     with_expected_nodes,
 )
-from unmoor.policy.workloads.pod_constraints import get_required_affinity
 
 
 class PendingRisk(NamedTuple):
@@ -113,7 +113,7 @@ def list_pods_to_simulate(ctx: DisruptionContext, request: Drain) -> list[Pod]:
         needs = get_volume_requirements(pod, view) if request.is_cost_driven else ()
         if any(need.may_fail_after_binding for need in needs):
             return True
-        return bool(drain.get_pdbs(view, pod)) and _needs_existing_node(ctx, pod)
+        return bool(pdb_checks.get_pdbs(view, pod)) and _needs_existing_node(ctx, pod)
 
     return [
         pod

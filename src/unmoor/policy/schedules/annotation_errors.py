@@ -21,14 +21,14 @@ Errors are reported on the NodePool. They never block provisioning.
 
 from collections.abc import Iterator, Mapping
 
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model import handover, names
 from unmoor.model.config.parsers import AUTO
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.key_mistakes import find_ignored_keys, list_pool_locations
+from unmoor.model.state import pause
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.budgets import budgets
-from unmoor.policy.drain import rollout_deadline
-from unmoor.policy.modes import pause
 from unmoor.policy.repair import node_health
 from unmoor.policy.schedules import domains, pace, windows
 

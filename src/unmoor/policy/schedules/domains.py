@@ -16,6 +16,9 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
+from unmoor.drain.recovery import stall, workload_recovery
+from unmoor.drain.recovery.workload_recovery import UnrecoveredWorkload
+from unmoor.drain.workloads.workload_health import OPT_OUT_REMEDY
 from unmoor.model import names, spelling
 from unmoor.model.config.settings import DEFAULT_MAX_WAIT_S, MAX_WAIT
 from unmoor.model.core.node import Node
@@ -25,11 +28,8 @@ from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.pod_moves import stall, workload_recovery
-from unmoor.policy.pod_moves.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.types import Candidate, Command, RemovalRejection
-from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads.workload_health import OPT_OUT_REMEDY
+from unmoor.steps.verdict import Reason
 
 FIELD = f"metadata.annotations[{names.ROLLOUT_TOPOLOGY_KEY}]"
 UNLABELED_PREFIX = "node/"

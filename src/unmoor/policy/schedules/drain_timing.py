@@ -7,19 +7,20 @@ window. A drain that has lost its domain by stalling waits for its turn.
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
+from unmoor.drain.deadlines import rollout_deadline
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.message import Message
 from unmoor.model.state.snapshot import View
+from unmoor.policy import max_wait
 from unmoor.policy.budgets import voluntary_commands
-from unmoor.policy.drain import max_wait, rollout_deadline
 from unmoor.policy.schedules import domains, pod_windows
 from unmoor.policy.types import (
     Candidate,
     reject_candidate,
 )
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 WINDOWS_OF = "windowsOf"
 """The evidence key for the namespace or pod whose window keeps a node."""

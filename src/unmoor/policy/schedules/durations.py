@@ -9,6 +9,14 @@ from math import ceil
 from statistics import mean, median
 from typing import NamedTuple
 
+from unmoor.drain.deadlines import drain_deadline
+from unmoor.drain.facts import last_replica
+from unmoor.drain.facts.batches import count_optional_surges, get_batch_size, goes_down
+from unmoor.drain.facts.floor import get_floor
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge, surge_eligibility
+from unmoor.drain.workloads import deployments, workload_health
+from unmoor.drain.workloads.workload_health.start_time import IMAGE_PULL_S
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -20,16 +28,10 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.kinds import DISRUPTIONS, PDBS
 from unmoor.model.moment import HOUR, Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain
-from unmoor.policy.modes.modes import get_mode
-from unmoor.policy.pod_moves import last_replica, surge, surge_eligibility
-from unmoor.policy.pod_moves.batches import count_optional_surges, get_batch_size, goes_down
-from unmoor.policy.pod_moves.floor import get_floor
 from unmoor.policy.schedules.rounds import LAUNCH_S
 from unmoor.policy.types import Candidate
-from unmoor.policy.workloads import deployments, workload_health
-from unmoor.policy.workloads.workload_health.start_time import IMAGE_PULL_S
 
 POD_START_S = 10
 """The least time that is assumed from a pod's termination until its replacement is ready."""
@@ -83,7 +85,7 @@ def find_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
     A PDB allows one more disruption for each of the ``starting`` pods, once that is ready,
     unless it replaces a released pod.
     """
-    pdbs, surging = drain.get_pdbs(view, pod), count_optional_surges(view, pod)
+    pdbs, surging = pdb_checks.get_pdbs(view, pod), count_optional_surges(view, pod)
     if starting and surging:
         starting -= surge.count_marked(view, deployments.get_deployment(view, pod)).released
     allowed = [max(pdb.status.disruptions_allowed + starting, 1) for pdb in pdbs]
@@ -234,7 +236,7 @@ def measure_launch_s(view: View, pool_name: str) -> float:
 
 def count_pdb_use(view: View, evicted: Iterable[Pod]) -> list[tuple[PodDisruptionBudget, int]]:
     """Return each PDB with the number of disruptions that these evictions take from it."""
-    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(view, pod))
+    used = Counter(pdb.key for pod in evicted for pdb in pdb_checks.get_consumed_pdbs(view, pod))
     return [(view.all(PDBS)[key], times) for key, times in sorted(used.items())]
 
 
@@ -243,7 +245,7 @@ def count_pdb_surges(view: View, evicted: Iterable[Pod]) -> Counter[Key]:
     by_owner = {pod.metadata.controller: pod for pod in evicted if pod.is_ready}
     surging = Counter[Key]()
     for pod in by_owner.values():
-        for pdb in drain.get_pdbs(view, pod):
+        for pdb in pdb_checks.get_pdbs(view, pod):
             surging[pdb.key] += count_optional_surges(view, pod)
     return surging
 
@@ -318,5 +320,5 @@ def estimate_start_s(view: View, evicted: Iterable[Pod]) -> float:
 
 def get_effective_grace_s(view: View, moment: Moment, node: Node, pod: Pod) -> float:
     """Return the pod's grace period, capped by the deadline of a drain that begins now."""
-    deadline_s = drain.get_allowed_duration_s(view, node, moment)
+    deadline_s = drain_deadline.get_allowed_duration_s(view, node, moment)
     return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))

@@ -28,7 +28,7 @@ from unmoor.model.validation import FieldError, FieldProblem, truncate_text
 from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.schedules import windows
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 
 FIELD = f"metadata.annotations[{names.PACE}]"
 _LIST_SYNTAX = re.compile(r"[\[{:]")

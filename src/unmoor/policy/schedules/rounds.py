@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.moment import HOUR
+from unmoor.model.state.ownership import is_managed_node
 from unmoor.model.state.snapshot import View
 from unmoor.policy.budgets import budgets
-from unmoor.policy.modes.ownership import is_managed_node
 from unmoor.policy.schedules import allowed_times, pace, windows
 from unmoor.policy.types import MAX_BATCH_NODES
 

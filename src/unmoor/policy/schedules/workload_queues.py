@@ -4,13 +4,13 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from unmoor.drain.facts.floor import get_floor
+from unmoor.drain.pods import is_stateful
+from unmoor.drain.workloads.workload_health.start_time import measure_start_s
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
-from unmoor.policy.pod_moves.floor import get_floor
-from unmoor.policy.pods import is_stateful
 from unmoor.policy.schedules import durations
-from unmoor.policy.workloads.workload_health.start_time import measure_start_s
 
 MIN_LENGTH_S = 5 * MINUTE
 """A shorter queue takes no longer than a usual round."""

@@ -15,6 +15,7 @@ from math import inf
 
 from msgspec.structs import replace
 
+from unmoor.drain.workloads.workload_health import Workload, get_workload, is_opted_out
 from unmoor.engine.results import NewNodeClaim, SchedulingResult, placeholder_name
 from unmoor.engine.scheduling.instance_selection import cheapest_first, cheapest_offering
 from unmoor.engine.scheduling.nodes import available_offerings
@@ -29,8 +30,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.cost.removal import MIN_SPOT_TO_SPOT_TYPES, Removal
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
-from unmoor.policy.workloads.workload_health import Workload, get_workload, is_opted_out
+from unmoor.steps.verdict import Reason
 
 MAX_MARKUP = 1.05
 """Nodes cost about the same as others if their price is at most this multiple."""

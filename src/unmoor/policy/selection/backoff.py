@@ -14,7 +14,7 @@ from unmoor.policy.drift.rollout import passes_wait
 from unmoor.policy.health.pool_breaker import PoolBackoff
 from unmoor.policy.holds import rollout_order
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason
 
 
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:

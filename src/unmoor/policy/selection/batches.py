@@ -8,7 +8,7 @@ from unmoor.policy.holds.find import find_verdicts
 from unmoor.policy.holds.types import HoldContext
 from unmoor.policy.schedules.drain_timing import find_in_other_domains
 from unmoor.policy.types import Candidate, CandidateScan, reject_candidate, to_verdict
-from unmoor.policy.verdict import Reason, Verdict
+from unmoor.steps.verdict import Reason, Verdict
 
 _TURNS_AND_BUDGETS = table.TURNS + table.BUDGETS
 

@@ -22,7 +22,7 @@ from unmoor.policy.cost import buffer_room
 from unmoor.policy.cost.removal import reject_unschedulable
 from unmoor.policy.provisioning.buffers import list_buffer_names
 from unmoor.policy.types import RemovalRejection
-from unmoor.policy.verdict import Reason
+from unmoor.steps.verdict import Reason
 lazy from unmoor.engine.removal.refusals import Refusals
 lazy from unmoor.engine.removal.single_nodes import NO_DESTINATION, BlockingPod
 

@@ -23,14 +23,15 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.candidate_cache import CandidateCache
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import table
 from unmoor.policy.holds.find import find_holds
 from unmoor.policy.holds.types import HoldContext
-from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
+from unmoor.policy.modes import preconditions
 from unmoor.policy.provisioning.unready_nodes import has_failed_to_initialize
 from unmoor.policy.repair import node_health
 from unmoor.policy.types import (
@@ -40,7 +41,7 @@ from unmoor.policy.types import (
     build_blocked_verdict,
     to_verdict,
 )
-from unmoor.policy.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
+from unmoor.steps.verdict import EVENTUAL_METHODS, Method, Reason, Verdict
 
 type ShouldDisrupt = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
@@ -193,7 +194,7 @@ def _check_eligibility(
         # Cascading deletion removes its nodes, so no method selects them.
         message = f"{node_pool.display_name} is being deleted, together with its nodes"
         return _ineligible_verdict(node, node_claim, method, Reason.BEING_DELETED, message)
-    if node_pool is not None and (message := mode.check_disruption(view, node_pool)):
+    if node_pool is not None and (message := preconditions.check_disruption(view, node_pool)):
         return _ineligible_verdict(node, node_claim, method, Reason.NOT_MANAGED, message)
     return None
 

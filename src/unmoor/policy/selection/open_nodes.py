@@ -12,11 +12,11 @@ from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES
+from unmoor.model.state import ownership
+from unmoor.model.state.modes import get_mode
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.node_fit import NodeFit
 from unmoor.policy.drift.rollout import Stage
-from unmoor.policy.modes import ownership
-from unmoor.policy.modes.modes import get_mode
 
 MIN_OPEN = 2
 """The number of nodes, and of zones if the pool has them, that must be open to new pods."""

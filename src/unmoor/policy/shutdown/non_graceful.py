@@ -20,8 +20,8 @@ from unmoor.model.core.taint import NO_EXECUTE, Taint, tolerates
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import VOLUMES
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.managed_by import get_scheme
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import get_scheme
 from unmoor.policy.shutdown.out_of_service_taint import TAINT, get_out_of_service_taints
 from unmoor.policy.shutdown.volumes import from_unique_name, to_attachable
 

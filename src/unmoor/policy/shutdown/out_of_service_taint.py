@@ -16,8 +16,9 @@ from unmoor.model.config.settings import observes_everything
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import NO_EXECUTE, Taint
 from unmoor.model.moment import Moment
+from unmoor.model.state import managed_by, ownership, pause
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import managed_by, observe_mode, ownership, pause
+from unmoor.policy.modes import observe_mode
 
 TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
 
@@ -86,7 +87,7 @@ def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
         return "unmoor runs with --observe"
     if observes_everything(view.settings.observe):
         return f"the setting {observe_mode.SETTING} includes all methods"
-    if node_pool is not None and observe_mode.has_observe_annotation(node_pool):
+    if node_pool is not None and pause.has_observe_annotation(node_pool):
         return f'{node_pool.display_name} has the annotation "{names.OBSERVE}"'
     if read_taint_record(node) is not None and not get_out_of_service_taints(node):
         return (

@@ -20,9 +20,9 @@ from unmoor.model.core.node import Node
 from unmoor.model.fencing import PowerState
 from unmoor.model.kinds import LEASES
 from unmoor.model.moment import Moment
+from unmoor.model.state.managed_by import is_managed_scheme
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes.managed_by import is_managed_scheme
 
 LEASE_DURATION_S = 40.0
 """A kubelet counts as no longer heartbeating after this long without a Lease renewal (its default

@@ -8,6 +8,7 @@ the tainted nodes either.
 from collections.abc import Iterator, Sequence
 from itertools import chain, zip_longest
 
+from unmoor.drain.deadlines.capacity_blocks import find_block
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names
@@ -16,11 +17,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
 from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state.modes import get_mode
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.node_fit import NodeFit, build_constraints_key
 from unmoor.policy.context.simulation import is_reschedulable
-from unmoor.policy.drain.capacity_blocks import find_block
-from unmoor.policy.modes.modes import get_mode
 
 EXPIRY_LEAD_S = 1 * MINUTE
 """An expiry is known in advance, so its taints are lifted this much earlier."""

@@ -25,6 +25,7 @@ from math import inf
 
 import msgspec
 
+from unmoor.drain.clients import waits
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
@@ -34,17 +35,18 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import MINUTE, Moment
+from unmoor.model.state import ownership, pause
 from unmoor.model.state.snapshot import View
+from unmoor.policy import do_not_disrupt, max_wait
 from unmoor.policy.commands.placement_accuracy import resolve_node_name
 from unmoor.policy.consolidation.target import Target
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.drain import do_not_disrupt, max_wait, waits
 from unmoor.policy.drift import rollout
 from unmoor.policy.holds import circuit_breakers, rollout_order
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import MethodSpec
-from unmoor.policy.modes import observe_mode, ownership, pause
-from unmoor.policy.modes.modes import get_mode, is_ranked, uses_soft_taints
+from unmoor.policy.modes import observe_mode, preconditions
+from unmoor.policy.modes.soft_taint_choice import is_ranked, uses_soft_taints
 from unmoor.policy.replacement import single_replicas
 from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection import eligibility
@@ -55,7 +57,7 @@ from unmoor.policy.selection.open_nodes import (
     is_counted_by_karpenter,
 )
 from unmoor.policy.types import Candidate, CandidateScan
-from unmoor.policy.verdict import Method, Reason
+from unmoor.steps.verdict import Method, Reason
 
 INTERVAL_S = 1 * MINUTE
 MIN_HOLD_S = 4 * MINUTE
@@ -88,12 +90,11 @@ def read_ranks(view: View) -> dict[str, Rank]:
 
 def list_tainted_pools(view: View) -> set[str]:
     """Return the pools whose nodes may have soft taints."""
-    mode = get_mode(view.identity)
     return {
         pool.name
         for pool in view.all(NODE_POOLS).values()
         if uses_soft_taints(view, pool)
-        and not (mode.check_disruption(view, pool) or observe_mode.has_observe_annotation(pool))
+        and not (preconditions.check_disruption(view, pool) or pause.has_observe_annotation(pool))
     }
 
 

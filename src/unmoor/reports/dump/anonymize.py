@@ -19,6 +19,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.drain.clients import waits
+from unmoor.drain.surges import surge_eligibility
 from unmoor.model import descheduler, duration, names, requirement, spelling, usage_record
 from unmoor.model.annotation_lists import ListError, load_items
 from unmoor.model.capacity_buffer import ACTIVE_CAPACITY
@@ -47,12 +49,10 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import OLDER_VERSIONS
 from unmoor.model.label_aliases import find_aliases
 from unmoor.model.moment import rfc3339
+from unmoor.model.state import pause
 from unmoor.model.validation import ONE_INTEGER
-from unmoor.policy.drain import waits
 from unmoor.policy.expiration import expiry
 from unmoor.policy.health import alerts
-from unmoor.policy.modes import pause
-from unmoor.policy.pod_moves import surge_eligibility
 from unmoor.policy.repair import node_health
 from unmoor.policy.schedules import domains
 from unmoor.policy.shutdown import agent_annotation, out_of_service_taint, status

@@ -12,11 +12,11 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_cost, format_names, format_usd, pluralize
 from unmoor.model.moment import rfc3339
 from unmoor.policy.modes.observe_mode import ASSUMED_DURATION_S
-from unmoor.policy.verdict import Reason
 from unmoor.reports.render.plan_wording import describe_reason
 from unmoor.reports.render.reports import wrap
 from unmoor.reports.render.usage_output import format_summary
 from unmoor.reports.render.usage_wording import describe_end
+from unmoor.steps.verdict import Reason
 
 MAX_BLOCKERS = 4
 TABLE_WIDTH = 80

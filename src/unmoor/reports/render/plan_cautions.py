@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from unmoor.analysis.plan.schema import PlanDocument
 from unmoor.model.formatting import PRICE_REMEDY, format_names, pluralize
 from unmoor.model.kinds import PDBS
-from unmoor.policy.verdict import Method, Reason
 from unmoor.reports.render.plan_wording import name_blocker
+from unmoor.steps.verdict import Method, Reason
 
 UNSAFE_WARNING = (
     "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "

@@ -11,8 +11,8 @@ from msgspec import UNSET
 
 from unmoor.analysis.plan.schema import PlanDocument, PlanNode, PlanOutcome, list_workloads
 from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, pluralize
-from unmoor.policy.verdict import Reason
 from unmoor.reports.render.plan_wording import subtract_prices
+from unmoor.steps.verdict import Reason
 
 SIMILAR_PRICE_SHARE = 0.02
 SIMILAR_SAVING_SHARE = 0.1

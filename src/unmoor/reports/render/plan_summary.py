@@ -37,7 +37,6 @@ from unmoor.model.formatting import (
 from unmoor.model.moment import MAX_TIME, rfc3339
 from unmoor.model.names import DO_NOT_DISRUPT
 from unmoor.policy.cost.savings import sum_usd
-from unmoor.policy.verdict import Ends, Method, Reason
 from unmoor.reports.render import plan_cautions, plan_comparison
 from unmoor.reports.render.plan_wording import (
     RISK_PHRASES,
@@ -55,6 +54,7 @@ from unmoor.reports.render.plan_wording import (
     subtract_prices,
 )
 from unmoor.reports.render.rollout_wording import describe_blocker, describe_forecast
+from unmoor.steps.verdict import Ends, Method, Reason
 
 MAX_FIXES = 3
 FLAGS_PER_NAME = 3

@@ -19,7 +19,7 @@ from unmoor.model.formatting import CENTS_BELOW_USD, HOURS_PER_MONTH, format_mon
 from unmoor.model.validation import describe_input_problem
 from unmoor.policy.holds import table
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Reason
+from unmoor.steps.verdict import NOT_APPLICABLE_REASONS, Reason
 
 LabeledText = tuple[str, str]
 """A label and its text."""

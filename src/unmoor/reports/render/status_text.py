@@ -23,10 +23,10 @@ from unmoor.model.duration import format_rounded
 from unmoor.model.formatting import escape_unprintable, format_names, pluralize
 from unmoor.model.message import mentions
 from unmoor.model.moment import rfc3339
-from unmoor.policy.verdict import Ends, Reason, Scope
 from unmoor.reports import terminal
 from unmoor.reports.render.json_output import print_json
 from unmoor.snapshot.types import ClusterSnapshot
+from unmoor.steps.verdict import Ends, Reason, Scope
 
 WIDTH = 80
 MAX_PARAGRAPH_LINES = 5

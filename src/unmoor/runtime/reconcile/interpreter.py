@@ -16,25 +16,9 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle import event_dedupe
-from unmoor.lifecycle.effects import (
-    Acknowledge,
-    AnyEffect,
-    AssumeConditions,
-    Create,
-    Delete,
-    Evict,
-    Launch,
-    MarkUnavailable,
-    Nominate,
-    Observe,
-    Patch,
-    Publish,
-    RecordRanks,
-    Terminate,
-)
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.cluster import ConfigMap
+from unmoor.model.config.timing import Timing
 from unmoor.model.core.admission_review import REQUESTED_BY, UNMOOR
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.fencing import build_fencing_target
@@ -48,6 +32,7 @@ from unmoor.model.state.observations import (
     ProblemKind,
     QueryKind,
 )
+from unmoor.policy.consolidation.verdicts import UNCONSOLIDATABLE
 from unmoor.policy.health.alerts import HEARTBEAT_SETTING
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.cache.store import Store
@@ -74,6 +59,22 @@ from unmoor.runtime.reconcile.moves import MoveTracker
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.reconcile.write_order import WriteOrder
 from unmoor.runtime.trace import EffectOutcome
+from unmoor.steps.effects import (
+    Acknowledge,
+    AnyEffect,
+    AssumeConditions,
+    Create,
+    Delete,
+    Evict,
+    Launch,
+    MarkUnavailable,
+    Nominate,
+    Observe,
+    Patch,
+    Publish,
+    RecordRanks,
+    Terminate,
+)
 
 CREATED_CLAIM_TTL_S = 600.0
 
@@ -229,7 +230,7 @@ class Interpreter:
         return EffectOutcome(effect)
 
     def _send_event(self, event: Publish) -> None:
-        repeat_s = event_dedupe.dedupe_interval_s(event, self._store.settings.timing)
+        repeat_s = _get_dedupe_interval_s(event, self._store.settings.timing)
         self._recorder.publish(event, self._clock.now().wall, repeat_s)
 
     async def _execute_one(
@@ -604,3 +605,9 @@ def _is_gone(response: JSON) -> bool:
     meta = response["metadata"]
     grace = meta.get("deletionGracePeriodSeconds")
     return not meta.get("finalizers") and (not meta.get("deletionTimestamp") or grace == 0)
+
+
+def _get_dedupe_interval_s(event: Publish, timing: Timing) -> float:
+    if event.reason == UNCONSOLIDATABLE:  # It rarely changes, so it is repeated less often.
+        return timing.unconsolidatable_dedupe_ttl_s
+    return timing.event_dedupe_ttl_s

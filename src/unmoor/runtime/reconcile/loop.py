@@ -15,8 +15,6 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.effects import Create, Evict, Launch, Observe, Patch, Publish, Terminate
-from unmoor.lifecycle.step import Step
 from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.kinds import KINDS, object_ref
 from unmoor.model.moment import Moment, earliest
@@ -33,6 +31,8 @@ from unmoor.runtime.reconcile.reconciler import (
 )
 from unmoor.runtime.reconcile.workqueue import WorkQueue
 from unmoor.runtime.trace import EffectOutcome, Observer, StepRecord
+from unmoor.steps.effects import Create, Evict, Launch, Observe, Patch, Publish, Terminate
+from unmoor.steps.step import Step
 
 MAX_CONCURRENT_KEYS = 100
 """How many keys of one reconciler may have effects running at once."""

@@ -12,13 +12,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Delete, Evict, Publish
 from unmoor.lifecycle.moves.events import build_events
 from unmoor.model.moment import MINUTE
 from unmoor.model.move_record import MoveRecord
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
+from unmoor.steps.effects import Delete, Evict, Publish
 
 TTL_S = 10 * MINUTE
 """How long the view keeps a record. Only a later move removes it, so an outage removes none."""

@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Object
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.steps.step import Step
 
 type Key = Hashable
 """What is reconciled, such as a node's name, a NodeClaim's name or :data:`SINGLETON_KEY`."""

@@ -13,6 +13,9 @@ from typing import Any
 
 import msgspec
 
+from unmoor.drain.clients import waits
+from unmoor.drain.webhook import downtime
+from unmoor.lifecycle import client_drains
 from unmoor.lifecycle.beside import drain as beside_drain
 from unmoor.lifecycle.beside import pools as beside_pools
 from unmoor.lifecycle.beside import prices as beside_prices
@@ -41,12 +44,9 @@ from unmoor.lifecycle.provisioning import controller as provisioning_controller
 from unmoor.lifecycle.provisioning import static_pools
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service, pod_cleanup
 from unmoor.lifecycle.status import node_class, node_pool, settings, undecodable
-from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.lifecycle.usage import controller as usage_controller
 from unmoor.lifecycle.usage import meter
-from unmoor.lifecycle.webhook import controller as webhook_controller
-from unmoor.lifecycle.webhook import downtime
 from unmoor.model import usage_record
 from unmoor.model.cluster import ConfigMap, Lease
 from unmoor.model.core.meta import Key as ObjectKey
@@ -64,7 +64,6 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
-from unmoor.policy.drain import waits
 from unmoor.policy.modes.observe_mode import is_left_to_observer
 from unmoor.policy.rescheduling import eviction_order
 from unmoor.policy.soft_taints import lifting
@@ -76,6 +75,7 @@ from unmoor.runtime.reconcile.reconciler import (
     WatchSpec,
     new_or_old,
 )
+from unmoor.steps.step import Step
 
 
 def map_out_of_service_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
@@ -801,7 +801,7 @@ _RESCUE_MODE = frozenset({"out-of-service", "forced-detach", "unreadable", "sett
 
 _WEBHOOK_DRAINS = Reconciler(
     name="webhook-drains",
-    step=webhook_controller.reconcile,
+    step=client_drains.reconcile,
     watches=(
         WatchSpec("Node", map_held_node),
         WatchSpec("Pod", map_released_pod),

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
+from unmoor.steps.effects import AnyEffect, Delete, Patch
 
 
 class WriteOrder:

@@ -14,7 +14,6 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from unmoor.lifecycle.effects import Patch, Publish
 from unmoor.lifecycle.shutdown import node_patches, pod_deletion
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, RETRY_S, Log, Mounts, Notice
 from unmoor.model.core.meta import JSON
@@ -27,6 +26,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PortError, Query, Unreachable
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.shutdown.driver import ShutdownDriver
+from unmoor.steps.effects import Patch, Publish
 
 MAX_NODE_WRITES = 6
 

@@ -16,7 +16,6 @@ from typing import Any, ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.node import AttachedVolume, Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
@@ -34,6 +33,7 @@ from unmoor.sim.controller import ControllerContext, Key, SimController
 from unmoor.sim.controllers import attach_detach_rules
 from unmoor.sim.controllers.attach_detach_rules import AttachmentState, DetachDecision
 from unmoor.sim.node import pod_volumes
+from unmoor.steps.effects import Publish
 
 RECONCILER_PERIOD_S = 0.1
 """The upstream reconciler's period: the delay between a timer's expiry and the detach."""

@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import owner_reference
 from unmoor.model import kinds, names
 from unmoor.model.core.devices import Device, DeviceClass, ExactDeviceRequest
 from unmoor.model.core.meta import JSON
@@ -28,6 +27,7 @@ from unmoor.model.state.extended_resources import count_requested
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import fixtures
 from unmoor.sim.controller import NOT_FOUND, ControllerContext
+from unmoor.steps.effects import owner_reference
 
 POLL_S = 20.0
 PUBLISH_DELAY_S = (20.0, 120.0)

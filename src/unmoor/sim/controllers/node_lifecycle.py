@@ -13,7 +13,6 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.cluster import Lease
 from unmoor.model.core import taint
@@ -27,6 +26,7 @@ from unmoor.runtime.ports import ApiError
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim.controller import NOT_FOUND, ControllerContext, Key, SimController
 from unmoor.sim.controllers.pod_gc_rules import build_disruption_target
+from unmoor.steps.effects import Publish
 
 NODE_MONITOR_GRACE_S = 50.0
 """The default of ``--node-monitor-grace-period`` since Kubernetes 1.32."""

@@ -26,7 +26,6 @@ from unmoor.engine.pods.pod_info import (
     without_empty_spread_selectors,
 )
 from unmoor.engine.pods.volumes import get_claim_names
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.config.settings import LEAST_ALLOCATED
 from unmoor.model.core.meta import JSON, find_condition
@@ -51,6 +50,7 @@ from unmoor.model.requirement import IN, NodeSelectorRequirement
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.controller import CONFLICT, NOT_FOUND, ControllerContext, Key, SimController
 from unmoor.sim.controllers import devices
+from unmoor.steps.effects import Publish
 
 ACTIVE_QUEUE: Key = ("fresh pods",)
 UNSCHEDULABLE_QUEUE: Key = ("waiting pods",)

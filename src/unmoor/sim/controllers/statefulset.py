@@ -17,7 +17,6 @@ pod.
 from http import HTTPStatus
 from typing import ClassVar
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
@@ -37,6 +36,7 @@ from unmoor.sim.controllers.pod_control import (
     is_available,
     with_labels,
 )
+from unmoor.steps.effects import Publish
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"

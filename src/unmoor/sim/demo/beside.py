@@ -22,7 +22,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, HealthResult
 from unmoor.model.formatting import format_usd_per_h, pluralize, round_usd
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.policy.verdict import Reason
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.operator import OperatorOptions
@@ -39,6 +38,7 @@ from unmoor.sim.manifests.seed import seed_cluster
 from unmoor.sim.node.kubelet import READY
 from unmoor.snapshot.instance_types import PriceSource
 from unmoor.snapshot.types import Inventory
+from unmoor.steps.verdict import Reason
 
 POOL = kinds.NODE_POOLS.ref("default")
 WEB = kinds.DEPLOYMENTS.ref("web", "shop")

@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 
 from unmoor.app.observability.logging import Deduplicator
-from unmoor.lifecycle.effects import Create, Delete, Evict, Nominate, Publish
 from unmoor.lifecycle.node_claim.registration import STARTUP_TAINTS_EXIST
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -28,12 +27,13 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, 
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
-from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 from unmoor.sim.demo import stages
 from unmoor.sim.demo.cost_report import CostTracker
 from unmoor.sim.demo.unused_node_claims import UnusedNodeClaimTracker
+from unmoor.steps.effects import Create, Delete, Evict, Nominate, Publish
+from unmoor.steps.verdict import Method, Reason, Verdict
 
 KARPENTER = "karpenter"
 REPEAT_INTERVAL_S = 300.0

@@ -14,10 +14,8 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.lifecycle import conditions, live_reads
-from unmoor.lifecycle.effects import AnyEffect, Delete, Patch, patch_if_unchanged
 from unmoor.lifecycle.provisioning import node_claim_template
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
-from unmoor.lifecycle.step import Step, join
 from unmoor.model import kinds
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Ref
@@ -33,6 +31,8 @@ from unmoor.policy.methods.last_search import EARLY_S, MIN_UNCHANGED_S
 from unmoor.sim.karpenter.methods import METHODS, NOMINATION_S, KarpenterPass, validate
 from unmoor.sim.karpenter.provisioning import SYNC_RETRY_S, is_synced
 from unmoor.sim.karpenter.rest import Rest, update_rest
+from unmoor.steps.effects import AnyEffect, Delete, Patch, patch_if_unchanged
+from unmoor.steps.step import Step, join
 
 POLL_S = 10.0
 QUEUE_POLL_S = 1.0

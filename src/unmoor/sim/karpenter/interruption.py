@@ -6,10 +6,8 @@ the instance ends, so the drain evicts at once and does not wait for a replaceme
 
 from collections.abc import Iterator
 
-from unmoor.lifecycle.effects import Acknowledge, AnyEffect, Delete, MarkUnavailable, Publish
 from unmoor.lifecycle.interruption import controller
 from unmoor.lifecycle.interruption.controller import Memory
-from unmoor.lifecycle.step import Step
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.interruption import InterruptionKind
 from unmoor.model.cloudprovider.types import OfferingName
@@ -18,6 +16,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
+from unmoor.steps.effects import Acknowledge, AnyEffect, Delete, MarkUnavailable, Publish
+from unmoor.steps.step import Step
 
 QUEUE = "interruptions"
 """The model reads this queue if the settings name none."""

@@ -11,6 +11,8 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt
+from unmoor.drain.pdbs import pdb_checks
 from unmoor.lifecycle.provisioning.exclusions import find_exclusions
 from unmoor.model import kinds
 from unmoor.model.config.settings import LEAST_COST
@@ -27,9 +29,7 @@ from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.context.simulation import SchedulingSimulation, SimulationCache
 from unmoor.policy.cost import cost
 from unmoor.policy.cost.removal import Removal
-from unmoor.policy.drain import drain
-from unmoor.policy.drain.do_not_disrupt import get_node_protection
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt
+from unmoor.policy.do_not_disrupt import get_node_protection
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.reservations import PendingMoves
@@ -131,7 +131,7 @@ class KarpenterPass(DisruptionContext):
             return False
         return any(
             check_do_not_disrupt(pod, self.moment)
-            or drain.is_blocked_by_pdbs(pod, self.candidate_cache.get_pdbs(pod))
+            or pdb_checks.is_blocked_by_pdbs(pod, self.candidate_cache.get_pdbs(pod))
             for pod in self.view.pods_on(node.name)
             if not (pod.is_terminal or pod.is_deleting)
         )

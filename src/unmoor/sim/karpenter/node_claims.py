@@ -2,9 +2,7 @@
 
 from typing import Any
 
-from unmoor.lifecycle.effects import Delete, patch_metadata
 from unmoor.lifecycle.node_claim.disruption_conditions import check_drift, patch_conditions
-from unmoor.lifecycle.step import Step
 from unmoor.model import kinds, names
 from unmoor.model.karpenter.hash import node_pool_hash
 from unmoor.model.karpenter.node_claim import parse_seconds
@@ -12,6 +10,8 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.moment import MINUTE, Moment, add_seconds
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import get_missing_annotations
+from unmoor.steps.effects import Delete, patch_metadata
+from unmoor.steps.step import Step
 
 HASH_VERSION = "v3"
 HASHED_TEMPLATE = f"{names.SIM_GROUP}/karpenter-hashed-template"

@@ -8,9 +8,9 @@ from datetime import datetime
 from typing import NamedTuple
 
 from unmoor.lifecycle.node_claim.pod_events import MIN_WRITE_INTERVAL_S, update_claim
-from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.step import Step
 
 
 class Memory(NamedTuple):

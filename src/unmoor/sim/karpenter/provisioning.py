@@ -4,15 +4,15 @@ from math import inf
 
 from msgspec.structs import replace
 
+from unmoor.drain.facts.pod_protection import check_do_not_disrupt
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle.provisioning.controller import Memory, provision
-from unmoor.lifecycle.step import Step
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.simulation import is_active_workload
-from unmoor.policy.drain.pod_protection import check_do_not_disrupt
 from unmoor.policy.provisioning.pending_pods import PendingPods, get_pending_pods
+from unmoor.steps.step import Step
 
 SYNC_RETRY_S = 1.0
 

@@ -3,12 +3,12 @@
 The identity of the model's process also makes the drain skip pods that tolerate Karpenter's taint.
 """
 
+from unmoor.drain.evictions.eviction import Memory
 from unmoor.lifecycle import instance_status
-from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import controller
-from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.steps.step import Step
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

@@ -9,8 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import AnyEffect, Create, Patch, Publish
-from unmoor.lifecycle.step import Step
 from unmoor.model import kinds, names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import JSON, with_annotations, with_meta
@@ -22,6 +20,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.reconcile.reconciler import Reconciler
 from unmoor.sim.karpenter import interruption
+from unmoor.steps.effects import AnyEffect, Create, Patch, Publish
+from unmoor.steps.step import Step
 
 _PREFIX = "unmoor.dev/"
 _FOREIGN = "set-by-unmoor"

@@ -13,7 +13,7 @@ from unmoor.cloud.simulated.provider import cluster_labels
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.policy.modes.managed_by import get_scheme
+from unmoor.model.state.managed_by import get_scheme
 from unmoor.sim.manifests.reader import ManifestList
 
 FALLBACK_ZONE = "nowhere"

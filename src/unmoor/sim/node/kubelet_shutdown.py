@@ -11,7 +11,6 @@ from typing import Protocol
 
 import msgspec
 
-from unmoor.lifecycle.effects import Publish
 from unmoor.lifecycle.shutdown import protocol
 from unmoor.lifecycle.shutdown.protocol import Notice
 from unmoor.model.core.meta import JSON, Object
@@ -23,6 +22,7 @@ from unmoor.policy.shutdown import schedule, status
 from unmoor.sim.controller import ControllerContext, Key
 from unmoor.sim.node import kubelet_status
 from unmoor.sim.node.volume_manager import VolumeManager
+from unmoor.steps.effects import Publish
 
 REJECTION_DELAY_S = 1.0
 """The delay before a pod is rejected. Without it, a controller would replace rejected pods

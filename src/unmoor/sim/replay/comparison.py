@@ -19,10 +19,10 @@ from unmoor.model.config import settings
 from unmoor.model.formatting import PRICE_REMEDY, join_with_and, pluralize
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_pool import BALANCED, WHEN_EMPTY_OR_UNDERUTILIZED
-from unmoor.model.state import scoring
+from unmoor.model.state import pause, scoring
+from unmoor.model.state.pause import has_observe_annotation
 from unmoor.model.state.snapshot import View
-from unmoor.policy.modes import pause, permission
-from unmoor.policy.modes.observe_mode import has_observe_annotation
+from unmoor.policy.modes import permission
 from unmoor.reports.processes import Job, JobFailure, Progress, start_jobs
 from unmoor.sim import virtual_time
 from unmoor.sim.replay.cleanup import Cleanup

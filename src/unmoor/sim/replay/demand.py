@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from unmoor.drain.workloads.workload_health import get_workload
 from unmoor.engine.pods.requests import pod_requests
 from unmoor.errors import Failure
 from unmoor.model import kinds, names, resources
@@ -26,7 +27,6 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
-from unmoor.policy.workloads.workload_health import get_workload
 from unmoor.sim.demand.recording import Recording, WorkloadName, format_time
 
 

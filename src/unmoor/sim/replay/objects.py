@@ -6,6 +6,7 @@ the objects.
 
 from collections.abc import Mapping
 
+from unmoor.drain.workloads.workload_health import resolve_controller
 from unmoor.model import kinds, names
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, OwnerReference, Ref
@@ -13,7 +14,6 @@ from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.scoring import get_scoring
 from unmoor.model.state.snapshot import View
-from unmoor.policy.workloads.workload_health import resolve_controller
 from unmoor.sim import pod_behavior
 from unmoor.sim.apiserver.create_defaults import SYSTEM_PRIORITY_CLASSES
 from unmoor.sim.fixtures import settings_config_map

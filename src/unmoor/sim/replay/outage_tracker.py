@@ -4,10 +4,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from unmoor.drain.workloads.workload_health import Workload, get_workload
 from unmoor.model import kinds
 from unmoor.model.core.network import Service
 from unmoor.model.core.pod import Pod
-from unmoor.policy.workloads.workload_health import Workload, get_workload
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import Clock
 from unmoor.sim.replay.load_balancers import LoadBalancers

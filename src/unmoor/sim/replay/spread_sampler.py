@@ -3,8 +3,8 @@
 from collections import Counter, defaultdict
 from collections.abc import Container, Mapping
 
+from unmoor.drain.workloads.workload_health import Workload
 from unmoor.model import kinds, names
-from unmoor.policy.workloads.workload_health import Workload
 from unmoor.runtime.cache.store import Store
 
 TOPOLOGY_KEYS = (names.HOSTNAME, names.ZONE)

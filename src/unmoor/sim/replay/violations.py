@@ -10,6 +10,10 @@ from typing import Any
 
 import msgspec
 
+from unmoor.drain.facts import pod_protection
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.surges import surge
+from unmoor.drain.workloads.workload_health import get_workload
 from unmoor.model import kinds
 from unmoor.model.core import label_selector
 from unmoor.model.core.node import Node
@@ -18,9 +22,6 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drain import drain, pod_protection
-from unmoor.policy.pod_moves import surge
-from unmoor.policy.workloads.workload_health import get_workload
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controller import Key
 from unmoor.sim.controllers.replay import workload_uid
@@ -113,8 +114,8 @@ class ViolationWatcher:
         if blocker := pod_protection.get_pod_protection(pod, self._env.clock.now(), origin):
             yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
         if not is_eviction:
-            for pdb in drain.get_pdbs(view, pod):
-                if drain.is_pdb_exhausted(pdb, pod):
+            for pdb in pdb_checks.get_pdbs(view, pod):
+                if pdb_checks.is_pdb_exhausted(pdb, pod):
                     yield (
                         ViolationKind.PDB,
                         f"deleted while PodDisruptionBudget {pdb.name} allowed none",

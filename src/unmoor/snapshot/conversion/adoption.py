@@ -4,13 +4,12 @@ Never applied to a cluster that unmoor manages.
 
 The policy only disrupts nodes that unmoor manages, but a report must also cover pools that have not
 been adopted. So their NodeClaims and nodes are marked as managed by a standalone unmoor.
-``BesideReportMode`` in ``policy/modes/modes.py`` then restores the rules that differ beside
+``BesideReportMode`` in ``model/state/modes.py`` then restores the rules that differ beside
 Karpenter, such as those for limits and deadlines.
 """
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import owner_reference
 from unmoor.lifecycle.node_claim import disruption_conditions
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import (
@@ -30,11 +29,12 @@ from unmoor.model.karpenter.node_claim import (
 )
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
-from unmoor.policy.drain import do_not_disrupt
+from unmoor.model.state.managed_by import get_scheme
+from unmoor.policy import do_not_disrupt
 from unmoor.policy.expiration import expiry
-from unmoor.policy.modes.managed_by import get_scheme
 from unmoor.runtime.cache.store import Store
 from unmoor.snapshot.types import make_uid
+from unmoor.steps.effects import owner_reference
 
 DISRUPTION_TAINTS = {
     names.KARPENTER_DISRUPTED: "by-karpenter",

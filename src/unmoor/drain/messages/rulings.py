@@ -1,0 +1,230 @@
+"""Gives each ruling of the table its reason, its cause and its remedy."""
+
+from enum import Enum
+
+from unmoor.drain import table
+from unmoor.drain.context import Template
+from unmoor.drain.facts import futile_moves, last_replica
+from unmoor.drain.facts.floor import describe_workload, get_workload_floor
+from unmoor.drain.facts.pod_facts import PodFacts
+from unmoor.drain.messages import floors
+from unmoor.drain.pdbs import pdb_checks
+from unmoor.drain.pod_move import PodMove
+from unmoor.drain.surges import surge, surge_checks, surge_eligibility, surge_room
+from unmoor.drain.table import MoveAction, Row
+from unmoor.drain.workloads import workload_health
+from unmoor.drain.workloads.workload_health import StartFailure
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.steps.verdict import Reason
+
+_BELOW_FLOOR_CAUSES = {
+    Row.HARD_END: "the drain's deadline is near",
+    Row.PINNED: "it can run only on this node, so waiting cannot help",
+    Row.NO_ROOM: "its new pod has no room until the node returns, and its wait has ended",
+    Row.IN_THE_WAY: "its wait has ended, and it may be in the way of a new pod",
+}
+
+
+class Obstacle(Enum):
+    """What keeps a pod although its patience has ended."""
+
+    HALT = "the pool's rollout is halted"
+    CANARY = "the pool's canary has not passed"
+    CANNOT_START = "no new pod can be created, or get its image or its configuration"
+    BELOW_FLOOR = "the workload is below its floor already"
+    MAJORITY = "the workload would lose its majority"
+    LAST_POD = "the workload would lose its last pod"
+    NEW_NODE = "no pod has become ready on the new pod's node yet"
+
+    @property
+    def note(self) -> str:
+        return f"no timeout ends this wait, because {self.value}"
+
+
+def explain(move: PodMove, facts: PodFacts) -> PodMove:
+    """The features that postpone a pod or make it overdue report that themselves."""
+    match move.row:
+        case Row.OVERDUE | Row.POSTPONED | Row.SURGE_UNDONE | Row.SURGE:
+            return move
+        case Row.DELAYED:
+            return _explain_surge_delay(move, facts) or _explain_futile_move(move, facts)
+        case Row.NEEDED:
+            move = _explain_need(move, facts)
+            obstacle = find_obstacle(facts) if table.has_waited_in_vain(facts) else None
+            return move._replace(note=obstacle.note) if obstacle else move
+        case _ if move.action is MoveAction.WAIT:
+            return _explain_pdb_wait(move, facts)
+        case _:
+            return _explain_eviction(move, facts)
+
+
+def find_obstacle(facts: PodFacts) -> Obstacle | None:
+    """Name the most lasting of the facts that rule out ``Row.IN_THE_WAY``."""
+    if facts.template is Template.FAILED:
+        return Obstacle.HALT
+    if facts.successor_cannot_start or facts.successor_is_not_created:
+        return Obstacle.CANNOT_START
+    if facts.is_below_floor_already:
+        return Obstacle.BELOW_FLOOR
+    if table.would_go_down(facts):
+        is_last = facts.is_single_replica or facts.is_last_pod
+        return Obstacle.LAST_POD if is_last else Obstacle.MAJORITY
+    if facts.template is Template.UNTESTED:
+        return Obstacle.CANARY
+    return Obstacle.NEW_NODE if facts.is_new_node_in_doubt else None
+
+
+def _explain_eviction(move: PodMove, facts: PodFacts) -> PodMove:
+    if not facts.drain_keeps_floors:
+        return move
+    if move.row is Row.HARD_END and not table.can_be_spared(facts):
+        return move if facts.is_held_by_pdb else _explain_loss(move, facts)
+    if move.row in {Row.UNPROTECTED, Row.HARD_END, Row.SPARE}:
+        return _explain_harmless_eviction(move, facts)
+    return _explain_loss(move, facts)
+
+
+def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
+    view, pod = facts.view, facts.pod
+    if not facts.should_surge:
+        obstacle = surge_checks.find_reported_obstacle(facts.ctx, pod)
+        return move.because(Reason.SURGE_SKIPPED, obstacle) if obstacle else move
+    if facts.is_released and facts.is_replaced:
+        is_needed = surge.get_desired(view, pod) > 0
+        state = (
+            "is replaced by a ready pod; evicting it" if is_needed else "is not needed; removing it"
+        )
+        return move.because(Reason.SURGING, f"pod {_name(pod)} {state}")
+    if facts.is_released and facts.is_spare_during_surge and facts.floor:
+        cause = f"{facts.floor.floor.workload} can now spare pod {_name(pod)}; evicting it"
+        return move.because(Reason.SURGING, cause)
+    return move
+
+
+def _explain_loss(move: PodMove, facts: PodFacts) -> PodMove:
+    """Report an eviction that costs the floor. The pod may have waited only for its turn."""
+    view, pod, check = facts.view, facts.pod, facts.comparison
+    cause = _BELOW_FLOOR_CAUSES[move.row]
+    if move.row is Row.IN_THE_WAY and (problem := floors.describe_problem(facts.ctx, pod)):
+        cause += f" ({problem})"
+    move = move._replace(is_below_floor=check is not None and check.after_evictions < check.needed)
+    if pod.is_released or surge_eligibility.will_surge(view, pod):
+        return move.because(Reason.SURGE_SKIPPED, cause)
+    if not move.is_below_floor:
+        return move
+    reason = Reason.LAST_REPLICA_TIMEOUT if facts.is_last_pod else Reason.MAX_UNAVAILABLE
+    message = (
+        f"evicting pod {_name(pod)} although {describe_workload(view, pod)} cannot spare it, "
+        f"because {cause}"
+    )
+    return move.because(reason, message)._replace(is_warning=True)
+
+
+def _explain_pdb_wait(move: PodMove, facts: PodFacts) -> PodMove:
+    if facts.given.awaits_pdb_turn:
+        cause = f"pod {_name(facts.pod)} waits until the other pods of its PDB have moved"
+        return move.because(Reason.PDB_BLOCKED, cause)
+    return move.because(Reason.PDB_BLOCKED, _describe_pdb_block(facts.view, facts.pod))
+
+
+def _describe_pdb_block(view: View, pod: Pod) -> str:
+    return pdb_checks.describe_pdb_block(view, pod, pdb_checks.get_pdbs(view, pod))
+
+
+def _explain_surge_delay(move: PodMove, facts: PodFacts) -> PodMove | None:
+    view, pod = facts.view, facts.pod
+    if not facts.should_surge:
+        return None
+    if facts.surge_awaits_controllers:
+        return move
+    if facts.surge_awaits_halt:
+        return move.because(Reason.SURGING, surge.describe_wait(pod))
+    if facts.surge_awaits_rollout:
+        cause = f"pod {_name(pod)} keeps running while its Deployment is rolling out"
+        return move.because(Reason.SURGING, cause)
+    if facts.is_released and (pdb := surge_eligibility.find_forbidding_pdb(view, pod)):
+        # The surge could not be undone, and its extra pod would make the Eviction API agree.
+        cause = f"PDB {'/'.join(pdb.key)} forbids the eviction of pod {_name(pod)}"
+        return move.because(Reason.PDB_BLOCKED, cause, "let it allow a disruption")
+    if facts.surge_awaits_pdb:
+        return move.because(Reason.PDB_BLOCKED, _describe_pdb_block(view, pod))
+    return move if facts.surge_awaits_spread_mark else None
+
+
+def _explain_futile_move(move: PodMove, facts: PodFacts) -> PodMove:
+    ctx, view, pod = facts.ctx, facts.view, facts.pod
+    floor, running = get_workload_floor(view, pod), f"pod {_name(pod)} keeps running"
+    if floor and (claim := futile_moves.find_shared_claim(ctx, pod)):
+        serving, pdb = floor.workload.count_serving(view), pdb_checks.get_pdbs(view, pod)[0]
+        cause = (
+            f"{running}, because the {serving} pods of {floor.workload} share the ReadWriteOnce "
+            f"claim {claim}, and must move together"
+        )
+        remedy = f"let PDB {'/'.join(pdb.key)} allow {serving} disruptions"
+        return move.because(Reason.PDB_BLOCKED, cause, remedy)
+    if floor and facts.awaits_update_step:
+        cause = f"pod {_name(pod)} waits for the next step of the update of {floor.workload}"
+        return move.because(Reason.MAX_UNAVAILABLE, cause)
+    if awaited := facts.awaited_surges:
+        cause = f"{running} until the surge of pod {_name(awaited[0])} has succeeded"
+        return move.because(Reason.SURGING, cause)._replace(awaited=awaited)
+    if first := futile_moves.find_uncreated_surge(ctx, pod):
+        cause = (
+            f"{running} until the replacement of pod {_name(first)} has been created, since both "
+            "may need the same quota"
+        )
+        return move.because(Reason.SURGING, cause)
+    cause = f"pod {_name(pod)} waits for its turn, after the pods that are surging"
+    return move.because(Reason.SURGING, cause)
+
+
+def _explain_need(move: PodMove, facts: PodFacts) -> PodMove:
+    if (cause := facts.surge_failure) and not facts.given.earlier_failure:
+        if facts.has_drain_begun:
+            return move.because(Reason.SURGE_FAILED, cause)
+        request = surge_eligibility.decide(facts.view, facts.pod)
+        move = move._replace(yields_to_max_wait=request is not None and request.yields_to_max_wait)
+        return move.because(
+            Reason.SURGE_BLOCKED, surge_eligibility.describe_obstacle(facts.pod, cause)
+        )
+    if facts.is_released and facts.should_surge:
+        return move.because(Reason.SURGING, _describe_running_surge(facts))
+    if table.is_failing(facts):
+        return _explain_failing_successor(move, facts)
+    assert facts.floor is not None
+    return floors.explain_wait(move, facts.ctx, facts.pod, facts.floor)
+
+
+def _describe_running_surge(facts: PodFacts) -> str:
+    view, pod = facts.view, facts.pod
+    cause, new_pods = surge.describe_wait(pod), surge.list_new_pods(view, pod)
+    if error := next(filter(None, map(workload_health.get_start_error, new_pods)), None):
+        return f"{cause}, but that pod is in {error}"
+    if surge_room.lacks_room(view, pod, facts.ctx.moment):
+        return f"{cause}, but {surge_room.describe_lack(view, pod)}"
+    return cause
+
+
+def _explain_failing_successor(move: PodMove, facts: PodFacts) -> PodMove:
+    """A failure that one retry may end is no warning yet."""
+    successors, pod = facts.ctx.successors, facts.pod
+    failure, is_lasting = facts.given.earlier_failure, True
+    if facts.would_leave_shared_volume:
+        failure = facts.ctx.sharing_volumes[pod.uid]
+    elif facts.successor_would_fail:
+        failure = successors.get_failure(pod)
+        is_lasting = successors.get_failure(pod, only_lasting=True) is not None
+    assert failure is not None
+    return explain_failure(move, facts.view, pod, failure)._replace(is_warning=is_lasting)
+
+
+def explain_failure(move: PodMove, view: View, pod: Pod, failure: StartFailure) -> PodMove:
+    cause = f"pod {_name(pod)} would not come back after an eviction: {failure.cause}"
+    fix = failure.remedy or f"fix {last_replica.get_protected_workload(view, pod)}, scale it down"
+    remedy = f"{fix}, or {workload_health.describe_opt_out(pod)}"
+    return move.because(Reason.PODS_CANNOT_START, cause, remedy)._replace(is_warning=True)
+
+
+def _name(pod: Pod) -> str:
+    return "/".join(pod.key)
