@@ -18,8 +18,7 @@ ROOT = Path("src")
 SAFETY_CODE = [
     ROOT / "unmoor" / package
     for package in (
-        "policy/pod_moves",
-        "drain/workloads",
+        "drain",
         "policy/holds",
         "policy/repair",
         "policy/commands",

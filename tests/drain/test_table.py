@@ -1,4 +1,4 @@
-"""Each row of the table in ``decision``, and its conditions, for the pod web-0 on node ``a``."""
+"""Each row of the table, and its conditions, for the pod web-0 on node ``a``."""
 
 from msgspec.structs import replace
 
@@ -44,7 +44,7 @@ DRAINERS = {
 
 
 def decide(objects, options):
-    """Return the action, with "below the floor" or what rules out row 6.
+    """Return the action, with "below the floor" or what rules out the row InTheWay.
 
     The drain ``by`` a drainer began ``age_s`` ago, when ``others`` of the workload's pods belonged
     to other nodes. By default, those are all that are not on the node now.
@@ -136,7 +136,9 @@ SUCCESSOR_WITHOUT_ROOM = pending("web-9", 25 * MINUTE)
     row("a hard end ends a surge", BELOW_FLOOR, surging(1, unready("web-9"), 60), left_s=30),
     row("a hard end reports no loss above the floor", EVICT, members(3), left_s=30),
 )
-def test_row_1_evicts_a_pod_that_waiting_cannot_protect(objects, options, expected):
+def test_row_unprotected_or_hard_end_evicts_a_pod_that_waiting_cannot_protect(
+    objects, options, expected
+):
     assert decide(objects, options) == expected
 
 
@@ -150,7 +152,7 @@ def test_row_1_evicts_a_pod_that_waiting_cannot_protect(objects, options, expect
     row("a surge was requested", SURGE, replicas(4, surge="true")),
     row("its successor is known to fail", WAIT, replicas(8, crashing("web-7", 200))),
 )
-def test_row_2_evicts_a_pod_that_the_floor_can_spare(objects, options, expected):
+def test_row_spare_evicts_a_pod_that_the_floor_can_spare(objects, options, expected):
     assert decide(objects, options) == expected
 
 
@@ -164,7 +166,7 @@ def test_row_2_evicts_a_pod_that_the_floor_can_spare(objects, options, expected)
     row("no room yet", WAIT, surging(1, pending("web-9", 200), 200), age_s=200),
     row("a failed surge", KEEP, surging(3, STUCK_SUCCESSOR), by="consolidation", **LATE),
 )
-def test_row_3_surges_until_the_surge_has_failed(objects, options, expected):
+def test_row_surge_surges_until_the_surge_has_failed(objects, options, expected):
     assert decide(objects, options) == expected
 
 
@@ -182,7 +184,7 @@ def pinned_pair():
     row("nor does one that is scaled down", WAIT, pinned_pair(), others=1, by="autoscaler"),
     row("its PDB holds it", WAIT, pinned_pair(), CLOSED_PDB, others=1),
 )
-def test_row_4_evicts_a_pinned_pod_without_waiting(objects, options, expected):
+def test_row_pinned_evicts_a_pinned_pod_without_waiting(objects, options, expected):
     assert decide(objects, options) == expected
 
 
@@ -224,7 +226,7 @@ def test_row_4_evicts_a_pinned_pod_without_waiting(objects, options, expected):
     ),
     row("its PDB holds it", KEEP, members(5, NO_ROOM), CLOSED_PDB, others=3, **LATE),
 )
-def test_row_5_evicts_one_pod_whose_successor_lacks_room(objects, options, expected):
+def test_row_no_room_evicts_one_pod_whose_successor_lacks_room(objects, options, expected):
     assert decide(objects, options) == expected
 
 
@@ -310,7 +312,7 @@ UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
     row("an endless patience outlasts it", KEEP, members(5, SICK), by="consolidation", **LATE),
     row("its PDB holds it", KEEP, members(5, STUCK), CLOSED_PDB, **LATE),
 )
-def test_row_6_evicts_one_pod_that_may_be_in_the_way(objects, options, expected):
+def test_row_in_the_way_evicts_one_pod_that_may_be_in_the_way(objects, options, expected):
     assert decide(objects, options) == expected
 
 
@@ -355,7 +357,7 @@ SLOW_START = {
         age_s=2 * HOUR,
     ),
 )
-def test_row_7_waits_while_the_patience_lasts(objects, options, expected):
+def test_row_needed_waits_while_the_patience_lasts(objects, options, expected):
     assert decide(objects, options) == expected
 
 

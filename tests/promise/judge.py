@@ -62,7 +62,7 @@ def judge_losses(case, restart, unmoor, verdict, prefix=""):
             )
         if loss.available >= required:
             continue
-        causes = [f"row {found.row}: {found.text}" for found in loss.findings if found.text]
+        causes = [f"{found.row}: {found.text}" for found in loss.findings if found.text]
         if causes and all(found.row for found in loss.findings):
             verdict.exemptions += causes
         elif not any(found.is_eviction and not found.row for found in loss.findings):

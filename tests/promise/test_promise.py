@@ -84,7 +84,7 @@ def test_nothing_is_imported_from_the_policy():
         ((), None),
         ((Finding(2, ""),), None),
         ((Finding(None, "no row allows it", is_eviction=False),), None),
-        ((Finding(2, "it tolerates the cordon"),), "row 2: it tolerates the cordon"),
+        ((Finding("Spare", "it tolerates the cordon"),), "Spare: it tolerates the cordon"),
     ],
 )
 def test_a_loss_fails_unless_its_row_says_why_the_floor_may_be_lower(findings, exemption):

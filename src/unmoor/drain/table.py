@@ -100,15 +100,15 @@ def _evict(row: Row, facts: PodFacts) -> Ruling:
 
 def _is_postponed(facts: PodFacts) -> bool:
     given = facts.given
-    is_protected = given.has_do_not_disrupt or given.has_running_work or given.is_outside_window
-    return is_protected or given.awaits_earlier_pods or given.would_return
+    is_held = given.has_do_not_disrupt or given.has_running_work or given.is_outside_window
+    return is_held or given.awaits_earlier_pods or given.would_return
 
 
 def _is_delayed(facts: PodFacts) -> bool:
     """Return whether something must happen first. Only the rows above end such a wait."""
     if facts.should_surge and not facts.surge_has_failed and _is_surge_delayed(facts):
         return True
-    if facts.is_released or facts.is_leaving_together or is_failing(facts):
+    if facts.is_released or facts.is_leaving_together or would_not_come_back(facts):
         return False
     return (
         facts.shares_volume_under_pdb
@@ -129,21 +129,21 @@ def _is_surge_delayed(facts: PodFacts) -> bool:
     )
 
 
-def is_failing(facts: PodFacts) -> bool:
-    """Return whether the pod would not come back. Then it stays, even above the floor."""
+def would_not_come_back(facts: PodFacts) -> bool:
+    """Such a pod stays, even above the floor."""
     if facts.surge_has_failed or facts.given.earlier_failure or facts.would_leave_shared_volume:
         return True
     return facts.successor_would_fail and not facts.surge_tries_successor
 
 
 def _can_surge(facts: PodFacts) -> bool:
-    if facts.is_released or is_failing(facts):
+    if facts.is_released or would_not_come_back(facts):
         return False
     return not facts.surge_awaits_other_drain if facts.should_surge else facts.may_surge_for_speed
 
 
 def can_be_spared(facts: PodFacts) -> bool:
-    if is_failing(facts):
+    if would_not_come_back(facts):
         return False
     if facts.should_surge:
         return facts.is_released and (facts.is_replaced or facts.is_spare_during_surge)
@@ -160,7 +160,7 @@ def _is_stuck(facts: PodFacts) -> bool:
 
 def _may_await_node(facts: PodFacts) -> bool:
     """Return whether the workload can be one pod short until the drained node returns."""
-    return facts.node_may_return and _is_stuck(facts) and facts.are_other_nodes_available
+    return facts.node_may_return and _is_stuck(facts) and facts.are_other_pods_available
 
 
 def _lacks_only_room(facts: PodFacts) -> bool:
@@ -178,10 +178,10 @@ def _may_be_in_the_way(facts: PodFacts) -> bool:
     if facts.is_new_node_in_doubt and not facts.given.may_be_canary:
         return False
     cannot_start = facts.successor_cannot_start or facts.successor_is_not_created
-    return not (cannot_start or facts.is_below_floor_already or would_go_down(facts))
+    return not (cannot_start or facts.is_below_floor_already or is_outage_unaccepted(facts))
 
 
-def would_go_down(facts: PodFacts) -> bool:
+def is_outage_unaccepted(facts: PodFacts) -> bool:
     """Return whether the workload would have an outage that its owner has not accepted."""
     if facts.is_single_replica:
         return not (facts.is_best_effort or facts.has_no_floor)
@@ -191,10 +191,10 @@ def would_go_down(facts: PodFacts) -> bool:
 def _keeps_node(facts: PodFacts) -> bool:
     """Return whether the wait is not expected to end, and the node can still stay."""
     if not facts.has_drain_begun:
-        is_lasting = is_failing(facts) or not facts.will_wait_end
+        is_lasting = would_not_come_back(facts) or not facts.will_wait_end
     elif facts.surge_has_failed or (facts.is_released and facts.should_surge):
         is_lasting = facts.surge_has_failed
     else:
-        can_stay = is_failing(facts) or not facts.is_node_deleted
+        can_stay = would_not_come_back(facts) or not facts.is_node_deleted
         is_lasting = facts.has_move_timed_out and can_stay and not facts.may_halt_rollout
     return is_lasting and not facts.is_node_about_to_expire

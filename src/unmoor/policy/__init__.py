@@ -20,18 +20,16 @@ checks it while it runs. A package imports only from those in the rows below its
 | ``expiration`` | when an aging node is due |
 | ``schedules`` | when windows and paces let nodes go |
 | ``budgets`` | how many nodes of a pool may go at once |
-| ``webhook`` | whether another client's eviction is admitted |
+| ``drains`` | which values of the other features a drain gets |
 | ``drift`` | which nodes have drifted, and the canary, waves and halts of their rollout |
 | ``jobs`` | which pods have work that an eviction would lose |
-| ``pod_moves`` | whether a pod is evicted, surges or waits |
-| ``workloads`` | what a pod belongs to, and whether its workload is healthy |
-| ``drain`` | the order and the deadline of a drain, and what PDBs allow |
 | ``repair`` | which unhealthy nodes are due, and when repairs must stop |
 | ``health`` | which zones and pools are failing, and whether an alert fires |
 | ``shutdown`` | what happens in a reboot, and to the pods of a lost machine |
 | ``provisioning`` | which pods need a node, and what a pool may launch |
-| ``modes`` | whether unmoor is paused or only observes, and what differs beside Karpenter |
+| ``modes`` | whether unmoor only observes, and whether it may act beside Karpenter |
 
-All packages share the modules beside them, such as the ``types`` of commands and the table of
-``backoffs``. Every decision comes with a ``verdict``. This package does no I/O and reads no clock.
+All packages share the modules beside them, such as the ``types`` of commands, the table of
+``backoffs``, and ``max_wait``, which ends every wait. What happens to each pod is decided in
+``unmoor.drain``. This package does no I/O and reads no clock.
 """

@@ -119,10 +119,10 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
     row(
         "it is never available", ("0 down", "1 blocked"), web("a", minReadySeconds=2**30), SLOW_SET
     ),
-    row("row 4", ("0 down pending", "0 down pending"), members("aa", PINNED)),
-    row("row 5", ("0 down pending", "0 down pending"), web("a"), NO_ROOM),
+    row("a pinned pod", ("0 down pending", "0 down pending"), members("aa", PINNED)),
+    row("no room", ("0 down pending", "0 down pending"), web("a"), NO_ROOM),
     row(
-        "row 5 with an endless patience",
+        "no room with an endless patience",
         ("0 down pending", "1 blocked"),
         web("a"),
         NO_ROOM,

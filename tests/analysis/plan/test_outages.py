@@ -119,16 +119,18 @@ def test_a_wave_takes_nodes_that_share_no_limited_workload():
 
 
 @pytest.mark.parametrize(
-    ("workloads", "added_s"),
+    ("workloads", "usual_s", "longest_s"),
     [
-        (stateful_set("etcd", ["a", "a", "a", "spare"]), 2 * (30 + 10)),
-        (deployment("web", ["a"] * 6 + ["spare"] * 2), 10),
-        (deployment("web", ["a"] * 2 + ["spare"] * 6), 0),
-        ([*deployment("web", "a"), *stateful_set("db", "a")], 10),
+        (stateful_set("etcd", ["a", "a", "a", "spare"]), 2 * (2 + 5), 2 * (30 + 10)),
+        (deployment("web", ["a"] * 6 + ["spare"] * 2), 5, 2 * 10),
+        (deployment("web", ["a"] * 2 + ["spare"] * 6), 0, 0),
+        ([*deployment("web", "a"), *stateful_set("db", "a")], 5, 10),
     ],
     ids=["one at a time", "a quarter and maxSurge at a time", "within the limit", "after a surge"],
 )
-def test_plans_and_estimates_allow_for_the_waits(workloads, added_s):
+def test_plans_and_estimates_allow_for_the_waits(workloads, usual_s, longest_s):
+    """These pods started in 5 s. The longest time does not count on optional surges."""
+
     def measure(*more):
         items = [drift_pool(), *member("a", "Drifted"), *SPARE, *workloads, *more]
         snapshot = load_snapshot(*items)
@@ -143,7 +145,7 @@ def test_plans_and_estimates_allow_for_the_waits(workloads, added_s):
 
     pairs = zip(measure(), measure(settings(lastReplicaWait="off", surge="annotated")), strict=True)
 
-    assert [own - at_once for own, at_once in pairs] == [added_s] * 3
+    assert [own - at_once for own, at_once in pairs] == [longest_s, usual_s, longest_s]
 
 
 def etcd_pdb(allowed):

@@ -214,7 +214,7 @@ def test_a_halt_holds_the_pools_that_change_to_the_same_image(claim, result, ann
     assert (describe(items)[1] == "other-pool-halted") is is_held
 
 
-@pytest.mark.parametrize(("budget", "larger"), [("1", "100%"), ("100%", None)])
+@pytest.mark.parametrize(("budget", "larger"), [("1", "50%"), ("100%", None)])
 def test_the_reports_say_what_a_larger_budget_would_gain(budget, larger):
     items = [rolled_pool(budgets=[budget]), *(i for n in range(12) for i in old(f"old-{n}"))]
 

@@ -112,11 +112,11 @@ def test_the_rollout_and_the_plan_both_allow_for_slow_pods():
         items += [node, claim, *deployment(name, [name], "6", readinessProbe=probe)]
 
     end = datetime.fromisoformat(read_rollout(items)["estimatedEnd"])
-    last = plan(dump(*items), "--method=drift")["commands"][-1]
+    commands = plan(dump(*items), "--method=drift")["commands"]
 
     length_s = (end - datetime.fromisoformat(NOW)).total_seconds()
     assert length_s > 3 * 480
-    assert length_s == pytest.approx(last["startSeconds"] + last["durationSeconds"], abs=60)
+    assert length_s == pytest.approx(sum(c["usualDurationSeconds"] for c in commands), abs=60)
 
 
 def test_wide_holds_come_first_and_then_those_of_nodes_that_must_go():

@@ -26,11 +26,11 @@ from tests.support.policy.tables import (
 )
 from unmoor.drain import decision
 from unmoor.drain.context import MoveContext, RolloutState, Template
+from unmoor.drain.durations import batch_limits
 from unmoor.drain.surges import optional_surge
 from unmoor.model import names
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.schedules import durations
 
 ADOPTED = pool({names.SURGE_BY_DEFAULT: "true"})
 TURN, BEHIND_SURGES = "wait max-unavailable", "wait surging"
@@ -191,6 +191,6 @@ def test_whether_a_drain_may_need_a_surge(objects, options, expected):
 def test_an_estimate_counts_the_surges_but_a_deadline_does_not(objects, options, expected):
     view = build_view(objects, options)
 
-    limit = durations.find_limit(view, view.pods_on("a")[0])
+    limit = batch_limits.find_limit(view, view.pods_on("a")[0])
 
     assert (limit.pods, limit.without_surges().pods) == expected

@@ -1,7 +1,7 @@
 """Names the first row of the manual's table that allows an eviction."""
 
 from collections.abc import Sequence
-from enum import IntEnum
+from enum import StrEnum
 from math import inf
 from typing import NamedTuple
 
@@ -18,14 +18,15 @@ from unmoor.model.core.meta import JSON
 HARD_END = "its hard end is near"
 
 
-class Row(IntEnum):
-    """The rows that evict a pod, by their numbers in the manual."""
+class Row(StrEnum):
+    """The rows that evict a pod, by their names in the manual."""
 
-    NEEDLESS_OR_DUE = 1
-    SPARE = 2
-    PINNED = 4
-    NO_ROOM = 5
-    IN_THE_WAY = 6
+    UNPROTECTED = "Unprotected"
+    HARD_END = "HardEnd"
+    SPARE = "Spare"
+    PINNED = "Pinned"
+    NO_ROOM = "NoRoom"
+    IN_THE_WAY = "InTheWay"
 
 
 class Ruling(NamedTuple):
@@ -127,12 +128,12 @@ class Judge:
 
 def _find_row(facts: EvictionFacts, floor: Floor) -> tuple[Row | None, str]:
     cause = floor.cause if floor.pods <= len(facts.available) < facts.size.floor else ""
-    if not facts.serves or facts.is_replaced:
-        return Row.NEEDLESS_OR_DUE, cause
-    if _can_be_spared(facts, floor):
+    if not facts.serves:
+        return Row.UNPROTECTED, cause
+    if facts.is_replaced or _can_be_spared(facts, floor):
         return Row.SPARE, cause
     if facts.is_hard_end_near:
-        return Row.NEEDLESS_OR_DUE, HARD_END
+        return Row.HARD_END, HARD_END
     lacks_only_this_node = facts.drain.may_return and facts.are_other_nodes_available
     if lacks_only_this_node and facts.is_pinned:
         return Row.PINNED, "it can run only on this node"

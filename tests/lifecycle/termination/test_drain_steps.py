@@ -1,5 +1,7 @@
 """Single steps of the drain of node ``a``, as tables of their effects and verdicts."""
 
+from functools import partial
+
 import pytest
 
 from tests.support import builders
@@ -43,6 +45,7 @@ from unmoor.lifecycle.termination.drain_options import DrainOptions
 from unmoor.model import names
 from unmoor.model.moment import HOUR, rfc3339
 from unmoor.model.state.observations import QueryKind
+from unmoor.policy import drains
 from unmoor.steps.effects import Delete, Evict, Patch
 from unmoor.steps.verdict import Method
 
@@ -209,7 +212,7 @@ def run_drain(objects, options):
     ),
     row(
         "and then deletes it",
-        ["evict web-0", "delete web-0"],
+        ["delete web-0"],
         unready("web-0"),
         pdb(healthy=0),
         command(method="repair"),
@@ -523,7 +526,14 @@ OVERDUE = node(annotations=waiting_since(100 * HOUR))
 def test_the_dry_runs_of_a_surge(objects, options, expected):
     view, since = build_view([WEB, objects], options), moment(-options.get("since_s", 60)).mono
 
-    step = dry_runs.dry_run(view, [view.node("a")], Method.DRIFT, since, moment())
+    step = dry_runs.dry_run(
+        view,
+        [view.node("a")],
+        Method.DRIFT,
+        since,
+        moment(),
+        partial(drains.has_surge_waited, view, moment()),
+    )
 
     assert (step and (len(summarize(step)), [*step.verdicts])) == expected
 

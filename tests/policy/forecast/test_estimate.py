@@ -103,7 +103,9 @@ def test_a_short_plan_estimates_the_end_of_a_long_one(annotations):
     [rollout], last = short.rollouts, whole.commands[-1]
     assert sum(len(planned.nodes) for planned in whole.commands) == rollout.nodes == 4
     length_s = (rollout.ends_at - NOW).total_seconds()
-    assert length_s == pytest.approx(last.start_seconds + last.duration_seconds, abs=30)
+    usual_s = [command.usual_duration_seconds for command in whole.commands]
+    planned_s = last.start_seconds + usual_s[-1] if annotations else sum(usual_s)
+    assert length_s == pytest.approx(planned_s, abs=30)
     assert rollout.decided_by == ("pace" if annotations else "budget")
     assert f"The whole rollout of NodePool default (4 nodes) {rollout.message}" in render_page(
         short

@@ -27,7 +27,7 @@ def estimate_s(at_once, *workloads, grace_s=30):
     return round_length.estimate_s(view, nodes, at_once, None)
 
 
-@pytest.mark.parametrize(("grace_s", "added_s"), [(10, -20), (430, 100), (86400, 142.5)])
+@pytest.mark.parametrize(("grace_s", "added_s"), [(10, 0), (430, 100), (86400, 142.5)])
 def test_only_a_part_of_a_long_grace_period_counts(grace_s, added_s):
     assert estimate_s(1, grace_s=grace_s) - estimate_s(1) == added_s
 

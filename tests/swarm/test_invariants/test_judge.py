@@ -46,13 +46,13 @@ def evict(cluster, count):
         ("Cluster", 20, {}, 2),
     ],
 )
-def test_row_2_spares_what_the_spec_allows(kind, replicas, options, allowed):
+def test_row_spare_spares_what_the_spec_allows(kind, replicas, options, allowed):
     rows = evict(drain(kind, "a" * replicas, **options), replicas)
 
     assert rows == [2] * allowed + [None] * (replicas - allowed)
 
 
-def test_row_1_needs_one_available_successor_for_each_released_pod():
+def test_row_spare_needs_one_available_successor_for_each_released_pod():
     cluster = drain("Deployment", "aaa")
     cluster.set_ready("p2", "False")
     for name in ("p0", "p1"):
@@ -73,7 +73,7 @@ def test_a_pod_that_has_failed_counts_only_while_a_cache_may_be_stale(after_s, r
     assert cluster.evict("p0") == row
 
 
-def test_row_2_spares_no_pod_whose_successor_lacks_its_image():
+def test_row_spare_spares_no_pod_whose_successor_lacks_its_image():
     cluster = drain("Deployment", "a" * 8)
     assert cluster.evict("p0") == 2
     cluster.add_pod("p8", "new", waiting=IMAGE_PULL)
@@ -82,7 +82,7 @@ def test_row_2_spares_no_pod_whose_successor_lacks_its_image():
     assert cluster.evict("p1") is None
 
 
-def test_row_2_spares_no_pod_whose_surge_was_requested():
+def test_row_spare_spares_no_pod_whose_surge_was_requested():
     cluster = drain("Deployment", "a" * 8)
     cluster.write("Deployment", "web", metadata={"annotations": {names.SURGE: names.TRUE}})
     cluster.wait(10)
@@ -113,21 +113,21 @@ def test_the_stateful_sets_of_one_controller_move_one_at_a_time():
 
 
 @pytest.mark.parametrize(("taint", "row"), [(None, 4), (names.KARPENTER_DISRUPTED, None)])
-def test_row_4_applies_only_if_the_node_may_return(taint, row):
+def test_row_pinned_applies_only_if_the_node_may_return(taint, row):
     cluster = JudgedCluster("StatefulSet", "aa", pod_spec=PINNED)
     cluster.cordon("a", taint=taint)
 
     assert evict(cluster, 2) == [2, row]
 
 
-def test_row_4_waits_for_the_member_of_another_node():
+def test_row_pinned_waits_for_the_member_of_another_node():
     cluster = drain("StatefulSet", "ba", pod_spec=PINNED)
 
     assert evict(cluster, 2) == [2, None]
 
 
 @pytest.mark.parametrize(("waits_s", "rows"), [((200,), [None]), ((240, 0), [5, None])])
-def test_row_5_takes_one_pod_for_each_patience(waits_s, rows):
+def test_row_no_room_takes_one_pod_for_each_patience(waits_s, rows):
     cluster = drain("StatefulSet", "aaabbbb")
     cluster.evict("p0")
     cluster.add_pod("p0")
@@ -165,7 +165,7 @@ def hold_second_member(node="new", **options):
         ({"node": "empty"}, HOUR, None),
     ],
 )
-def test_row_6_waits_for_the_patience_the_successor_and_the_new_node(options, wait_s, row):
+def test_row_in_the_way_waits_for_the_patience_the_successor_and_the_new_node(options, wait_s, row):
     cluster = hold_second_member(**options)
     cluster.retry("p1", wait_s)
 
@@ -210,7 +210,7 @@ def test_the_patience_restarts_when_a_pdb_refuses():
 
 
 @pytest.mark.parametrize(("annotation", "row"), [(None, None), ("best-effort", 6)])
-def test_row_6_takes_a_single_replica_only_if_its_surge_is_best_effort(annotation, row):
+def test_row_in_the_way_takes_a_single_replica_only_if_its_surge_is_best_effort(annotation, row):
     cluster = drain("Deployment", "a")
     cluster.write("Deployment", "web", metadata={"annotations": {names.SURGE: annotation}})
     cluster.release("p0")

@@ -2,7 +2,7 @@
 
 ``predict`` takes the nodes in turn. For each, ``placement`` finds the room for its pods, and
 ``node_drain`` simulates ``kubectl drain`` twice: once against the PDBs alone, and once also against
-the table in ``policy.pod_moves.decision``. This package adds no rule of its own. ``controllers``
+the rows of ``drain.table``. This package adds no rule of its own. ``controllers``
 simulates how Kubernetes reacts, with the durations of ``timing``, and writes to the ``projection``.
 ``findings`` turns what happened into the causes and remedies of the ``schema``.
 

@@ -66,7 +66,7 @@ def add_stand_in_nodes(scenario: DrainScenario) -> None:
         scenario.view.write(
             replace(stand_in, spec=NodeSpec(), status=replace(node.status, conditions=ready))
         )
-        # Row 6 of the table requires a node on which some pod has become ready.
+        # The row InTheWay of the table requires a node on which some pod has become ready.
         pod = with_meta(Pod(status=PodStatus("Running", conditions=ready)), name=name, uid=name)
         scenario.view.write(replace(pod, spec=replace(pod.spec, node_name=name)))
 

@@ -1,6 +1,7 @@
 """Estimates how long pods need to stop and to start, and how long a new node needs."""
 
-from unmoor.drain.workloads import workload_health
+from unmoor.drain.durations import pod_times
+from unmoor.drain.durations.pod_times import Bound
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
@@ -8,10 +9,6 @@ from unmoor.model.state.snapshot import View
 
 RETRY_S = 5.0
 """kubectl repeats a refused eviction after this long."""
-STOP_S = 2.0
-PRE_STOP_S = 15.0
-"""Nothing in a cluster shows how long a pod needs to stop, with or without a preStop hook."""
-DEFAULT_START_S = 10.0
 DEFAULT_LAUNCH_S = 60.0
 MAX_LAUNCH_S = 900.0
 """Karpenter gives up on a node after this long, so a later time is not that of the launch."""
@@ -19,14 +16,15 @@ MAX_LAUNCH_S = 900.0
 
 def estimate_stop_s(pod: Pod, given_s: float | None) -> float:
     """``given_s`` is the time that the user has given for all pods."""
-    has_hook = any(container.has_pre_stop for container in pod.spec.containers)
-    assumed_s = PRE_STOP_S if has_hook else STOP_S
-    return min(assumed_s if given_s is None else given_s, pod.grace_s)
+    return (
+        pod_times.estimate_stop_s(pod, Bound.USUAL)
+        if given_s is None
+        else min(given_s, pod.grace_s)
+    )
 
 
 def estimate_start_s(view: View, pod: Pod) -> float:
-    """Return how long the pod's siblings needed, or what its probes require."""
-    return workload_health.get_start_time(view, pod).usual_s or DEFAULT_START_S
+    return pod_times.estimate_start_s(view, pod, Bound.USUAL)
 
 
 def estimate_launch_s(view: View, node: Node) -> float:

@@ -1,8 +1,9 @@
 """Describes a command for a plan: its duration, budgets, risks and savings."""
 
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from math import ceil
 
 from msgspec import UNSET, UnsetType
@@ -10,9 +11,12 @@ from msgspec.structs import replace
 
 from unmoor.analysis import surge_advice
 from unmoor.analysis.plan import architectures, forced_drains, lost_data, lost_work, schema
+from unmoor.analysis.plan.command_length import estimate_duration_s, waits_for_replicas
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
 from unmoor.drain import pods
+from unmoor.drain.durations.batch_limits import count_pdb_use
+from unmoor.drain.durations.pod_times import Bound
 from unmoor.drain.facts import availability
 from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.batches import goes_down
@@ -46,15 +50,7 @@ from unmoor.policy.expiration.ending_blocks import EndingBlocks
 from unmoor.policy.holds import budget_accounting
 from unmoor.policy.jobs import job_failure, pod_progress, running_work
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.schedules.durations import (
-    add_launch_s,
-    count_limited,
-    count_pdb_surges,
-    count_pdb_use,
-    estimate_drain_s,
-    estimate_replica_wait_s,
-    get_effective_grace_s,
-)
+from unmoor.policy.schedules.durations import get_max_stop_s
 from unmoor.policy.types import Candidate, Command
 from unmoor.steps.verdict import EVENTUAL_METHODS, Method
 
@@ -95,10 +91,9 @@ def execute_and_describe(
     held += lost_work.find_awaited_pods(projection, command, nodes)
     risks = (*(pod.risk for pod in held if pod.risk), *_list_risks(projection, command, evictions))
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
-    drained = [(node, pod) for node, pod in evictions if node.name in pods_by_node]
-    grace_s = [get_effective_grace_s(projection, projection.moment, *pair) for pair in drained]
-    grace_s += (pod.wait_s for pod in held)
-    duration_s = _estimate_duration_s(projection, command, grace_s, budgets, evicted.values())
+    drained, held_s = [*chain(*pods_by_node.values())], [pod.wait_s for pod in held]
+    usual_s = estimate_duration_s(projection, command, drained, held_s, Bound.USUAL)
+    duration_s = estimate_duration_s(projection, command, drained, held_s, Bound.LONGEST)
     bill = read_bill(projection, projection.moment.wall)
     worst_case_saving = compute_saving_usd_per_h(projection, command, bill)
     stage, bake_s = _get_stage(projection, command)
@@ -123,6 +118,7 @@ def execute_and_describe(
         is_estimate=is_estimate,
         start_seconds=round(start_s),
         duration_seconds=duration_s,
+        usual_duration_seconds=usual_s,
         stage=stage,
         bake_seconds=bake_s,
         list_saving_per_hour=list_saving,
@@ -287,45 +283,6 @@ def _get_pdb_use(view: View, command: Command, evicted: Sequence[Pod]) -> Iterat
         )
 
 
-def _waits_for_replicas(view: View, command: Command) -> bool:
-    """A deleted node waits only for PDBs, unless a running command drains it."""
-    nodes = filter(None, (view.node(ref.name) for ref in command.nodes))
-    return command.method is not Method.TERMINATION or all(node.disruption for node in nodes)
-
-
-def _estimate_duration_s(
-    view: Projection,
-    command: Command,
-    grace_s: Sequence[float],
-    budgets: Iterable[BudgetUse],
-    evicted: Collection[Pod],
-) -> int:
-    pdb_surges = count_pdb_surges(view, evicted if _waits_for_replicas(view, command) else ())
-    surging = {"/".join(key): count for key, count in pdb_surges.items()}
-    uses = ((budget.used, budget.allowed + surging.get(budget.name, 0)) for budget in budgets)
-    wait_s = _estimate_wait_s(view, command, evicted)
-    drain_s = estimate_drain_s(view, grace_s, uses, evicted, wait_s)
-    return drain_s + _estimate_preparation_s(view, command)
-
-
-def _estimate_wait_s(view: Projection, command: Command, evicted: Collection[Pod]) -> int:
-    if not _waits_for_replicas(view, command):
-        return 0
-    nodes = [ref.name for ref in command.nodes]
-    return estimate_replica_wait_s(view, view.moment, nodes, evicted, count_limited(view, evicted))
-
-
-def _estimate_preparation_s(view: View, command: Command) -> int:
-    """Estimate the time for validation, for the launch, and for the pods that make room to stop."""
-    specs = select_methods({command.method})
-    delay_s = sum(spec.validation_delay_s(view.settings.timing) for spec in specs)
-    if command.replacements:
-        is_at_once = any(spec.launches_at_once(view) for spec in specs)
-        delay_s = add_launch_s(delay_s, is_at_once=is_at_once)
-    stop_s = max((pod.grace_s for pod in list_to_evict(view, command.partial_drains)), default=0)
-    return ceil(delay_s + stop_s)
-
-
 def _list_risks(
     view: Projection, command: Command, evictions: Sequence[tuple[Node, Pod]]
 ) -> Iterator[PlanRisk]:
@@ -432,7 +389,7 @@ def _find_risks(
     yield from _find_outage(view, command, pod, owner_evictions)
     yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
     stays = any(drained.node.name == node.name for drained in command.partial_drains)
-    grace_s = pod.grace_s if stays else get_effective_grace_s(view, view.moment, node, pod)
+    grace_s = pod.grace_s if stays else min(pod.grace_s, get_max_stop_s(view, view.moment, [node]))
     if grace_s < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"
@@ -509,7 +466,7 @@ def _find_downtime(
 
 def _explain_short_wait(view: Projection, command: Command, pod: Pod) -> str:
     """Say why a last replica would be evicted before another one is ready, or return ""."""
-    if not _waits_for_replicas(view, command):
+    if not waits_for_replicas(view, command):
         return "the drain of a deleted node waits only for PDBs"
     if workload_health.is_opted_out(view, pod):
         return f"{names.WORKLOAD_PROTECTION} is false"

@@ -8,13 +8,13 @@ from typing import NamedTuple
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanRisk, RiskKind
 from unmoor.drain.deadlines import drain_deadline, forced_drain
+from unmoor.drain.durations.batch_limits import group_ready
 from unmoor.drain.pdbs import pdb_checks, pdb_deadlock
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.policy import do_not_disrupt, unready_pods
 from unmoor.policy.replacement import wave_queues
-from unmoor.policy.schedules.durations import group_ready
 from unmoor.policy.types import Candidate, Command
 from unmoor.steps.verdict import Method
 

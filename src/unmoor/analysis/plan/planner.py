@@ -188,7 +188,10 @@ class Planner:
             self._nominations = _get_nominations(ctx)
             step = self._execute(self._predictor.predict(command, ctx), stored, is_estimate=False)
             end_s = step.start_seconds + step.duration_seconds
-            step = replace(step, start_seconds=0, duration_seconds=end_s)
+            usual_s = step.start_seconds + (step.usual_duration_seconds or 0)
+            step = replace(
+                step, start_seconds=0, duration_seconds=end_s, usual_duration_seconds=usual_s
+            )
             yield running_commands.describe_whole(running, started, step)
 
     def _execute(

@@ -235,6 +235,8 @@ class PlanCommand(ReportStruct):
 
     deletion is set for a termination: manual for --delete, running if the nodes are already being
     removed, and status-check or expiry if Karpenter deletes them for that cause.
+
+    durationSeconds is the longest time, for which the plan allows, with whole grace periods.
     """
 
     method: str
@@ -251,6 +253,7 @@ class PlanCommand(ReportStruct):
     is_estimate: bool
     start_seconds: int
     duration_seconds: int
+    usual_duration_seconds: int | msgspec.UnsetType = msgspec.UNSET
     worst_case_saving_per_hour: float | None = msgspec.field(
         default=None, name="savingAtDearestPerHour"
     )

@@ -1,6 +1,6 @@
 """Recognizes who is draining a node, and the hard end and the patience of that client.
 
-The first row that matches decides. ``pod_moves.patience`` says what the two values mean.
+The first row that matches decides. ``facts.patience`` says what the two values mean.
 
 | sign on the node | hard end | patience |
 |---|---|---|

@@ -13,7 +13,7 @@ from unmoor.steps.effects import Evict
 def adapt(view: View, pod: Pod, evict: Evict, moment: Moment) -> Evict:
     """Shorten the grace period to the time that is left, and bypass the PDBs that would refuse.
 
-    ``pod_moves`` has already checked the pod's floor and its turn.
+    The table has already checked the pod's floor and its turn.
     """
     node = view.node(pod.node_name)
     if node is None or not rollout_deadline.is_enforced_in_drain(view, node):

@@ -94,11 +94,11 @@ class PodFacts:
 
     @property
     def drain_keeps_floors(self) -> bool:
-        """A command, ``unmoor drain`` or the webhook decides on the eviction.
+        """This drain protects workloads, as commands, ``unmoor drain`` and the webhook do.
 
-        That is not so after ``--ignore-floors``, nor if the standalone controller drains a node
-        that a user has deleted or that the cloud interrupts, although the webhook may then hold
-        its evictions. The webhook leaves a command's own evictions to that command.
+        The exceptions are ``--ignore-floors``, and unmoor's termination of a deleted or interrupted
+        node in a cluster without Karpenter, whose evictions the webhook may still hold. The webhook
+        also leaves the evictions of a command to that command.
         """
         return self.ctx.drain.keeps_floors
 
@@ -133,16 +133,17 @@ class PodFacts:
         """Only the pod's grace period and ten seconds are left until it dies anyway.
 
         The hard end is that of a spot warning, a ``terminationGracePeriod`` or a ``--deadline``.
-        Under a spot warning, a grace period claims at most half of the notice.
+        Under a spot warning of two minutes, a grace period claims at most one of them.
         """
         return patience.is_hard_end_near(self.ctx, self.pod)
 
     @property
     def has_move_timed_out(self) -> bool:
-        """The workload has made no progress for as long as a new pod may need to start.
+        """No pod of the workload has stopped, started or become available for a move's timeout.
 
-        That is usually ten minutes, five for a last replica, one if the successor is known to
-        fail, and the patience itself under a cordon.
+        The clock starts no earlier than the drain. Under a cordon, the timeout is four minutes.
+        Otherwise it is one minute if the successor is known to fail, five for a last replica, and
+        ten for any other pod.
         """
         return move_clock.has_timed_out(self.ctx, self.pod)
 
@@ -224,7 +225,7 @@ class PodFacts:
 
     @property
     def floor(self) -> FloorCheck | None:
-        """That comparison, unless it can hold no pod."""
+        """The ``comparison``, or None if neither a floor nor a partner can hold the pod."""
         check = self.comparison if workload_health.is_serving(self.view, self.pod) else None
         return check if check and (check.needed or check.partner) else None
 
@@ -234,7 +235,7 @@ class PodFacts:
 
     @property
     def floor_holds(self) -> bool:
-        """Enough pods stay available without this one, and without those being evicted.
+        """The floor from ``table.choose_floor`` holds without this pod and those being evicted.
 
         The full floor is the replicas less ``maxUnavailable``, and at least one. A Deployment of 8
         keeps 6 by default, one of 3 keeps 3, and a StatefulSet keeps all but one. A Job, a bare pod
@@ -256,10 +257,8 @@ class PodFacts:
 
     @property
     def is_alone(self) -> bool:
-        """It is not released, and no second replica can serve on another node.
-
-        It is a single replica, the last good pod of a stuck release, or one of several pods on one
-        ReadWriteOnce volume.
+        """It is a single replica, the last good pod of a stuck release, or one of several pods on
+        one ReadWriteOnce volume. A released pod is never alone.
         """
         view, pod, ctx = self.view, self.pod, self.ctx
         workload = None if pod.is_released else last_replica.get_protected_workload(view, pod)
@@ -289,7 +288,7 @@ class PodFacts:
         return check is not None and below_floor.is_below_floor(self.view, check)
 
     @cached_property
-    def are_other_nodes_available(self) -> bool:
+    def are_other_pods_available(self) -> bool:
         """The workload lacks no pods but those that ran on this node."""
         return below_floor.are_others_available(self.ctx, self.pod)
 
@@ -297,14 +296,16 @@ class PodFacts:
 
     @cached_property
     def successor_would_fail(self) -> bool:
-        """The workload's newest pods crash, lack an image or are refused, and this node is not
+        """The workload's newest pod crashes, lacks an image or is refused, and this node is not
         the cause.
         """
         return failing_successors.would_fail(self.ctx, self.pod)
 
     @property
     def surge_tries_successor(self) -> bool:
-        """During a drain: the pod can move only by a surge, or a sibling is surging already."""
+        """During a drain: its surge goes ahead anyway, since the pod can move only that way, or
+        since a sibling is surging already.
+        """
         return self.has_drain_begun and failing_successors.tries_successor(self.view, self.pod)
 
     @property
@@ -350,10 +351,10 @@ class PodFacts:
 
     @cached_property
     def should_surge(self) -> bool:
-        """The pod moves by a surge, which may be under way.
+        """The pod is released, or must be before it can go.
 
-        An annotation requests that. By default, so does a Deployment whose floor or PDB can spare
-        no pod, such as one with up to three replicas and the default strategy. Other kinds of
+        An annotation requests that. By default, so does a Deployment whose spec or PDB can spare no
+        pod, such as one with up to three replicas and the default strategy. Other kinds of
         owner cannot surge, nor can a pod that is pinned, tolerates the cordon or has a
         ReadWriteOnce volume, nor one with ``Recreate``, ``maxSurge: 0`` or
         ``unmoor.dev/surge=false``. A surge is skipped once its patch was denied, or once it was
@@ -494,7 +495,7 @@ class PodFacts:
     def awaits_other_surges(self) -> bool:
         """The failure of another pod's surge would still cancel this drain of unmoor's own.
 
-        Either that surge has failed before, or this pod is a single replica that would go down.
+        That surge has failed in an earlier drain, or this is a single replica that cannot surge.
         """
         return bool(self.awaited_surges)
 

@@ -59,7 +59,10 @@ class Successors:
         self._pods_by_node = pods_by_node
         self._is_complete: dict[str, bool] = {}
         self._failures: dict[_FailureKey, StartFailure | None] = {}
-        self._start_failures = workload_health.StartFailures(view, moment)
+
+    @cached_property
+    def _start_failures(self) -> workload_health.StartFailures:
+        return workload_health.StartFailures(self._view, self._moment)
 
     def assess(self, pod: Pod) -> SuccessorState:
         view = self._view

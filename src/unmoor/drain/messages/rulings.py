@@ -67,7 +67,7 @@ def find_obstacle(facts: PodFacts) -> Obstacle | None:
         return Obstacle.CANNOT_START
     if facts.is_below_floor_already:
         return Obstacle.BELOW_FLOOR
-    if table.would_go_down(facts):
+    if table.is_outage_unaccepted(facts):
         is_last = facts.is_single_replica or facts.is_last_pod
         return Obstacle.LAST_POD if is_last else Obstacle.MAJORITY
     if facts.template is Template.UNTESTED:
@@ -190,7 +190,7 @@ def _explain_need(move: PodMove, facts: PodFacts) -> PodMove:
         )
     if facts.is_released and facts.should_surge:
         return move.because(Reason.SURGING, _describe_running_surge(facts))
-    if table.is_failing(facts):
+    if table.would_not_come_back(facts):
         return _explain_failing_successor(move, facts)
     assert facts.floor is not None
     return floors.explain_wait(move, facts.ctx, facts.pod, facts.floor)

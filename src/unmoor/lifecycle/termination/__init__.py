@@ -5,13 +5,9 @@ In standalone mode, deleting a Node or its NodeClaim starts ``controller``, whic
 read, terminates the instance and removes the finalizer.
 
 ``drain`` also serves commands beside Karpenter, ``unmoor drain`` and direct ``unmoor apply``, each
-with its own ``drain_options``. It acts on the ``drain_phase``. ``pod_selection`` chooses the pods
-of a step, ``eviction`` evicts them, and ``pod_deletions`` deletes those that cannot wait any
-longer. ``events`` reports the progress and the blockers.
-
-``pod_moves`` starts surges, which ``surge`` prepares. ``surge_undo`` restores a pod whose
-drain has ended, and all three write through ``surge_patches``. ``policy/drain`` and
-``policy/pod_moves`` have the rules.
+with its own ``drain_options``. It acts on the ``drain_phase``. ``pod_selection`` asks the table of
+``unmoor.drain`` about the pods of a step, and gives it what ``held_pods`` and ``repair_deletions``
+have found. That package also builds the evictions and the surges.
 
 Each step is derived from the node and its pods, so a crash only restarts the waits. An eviction
 that it interrupts may stay in the PDB's ``disruptedPods`` for two minutes.

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from unmoor.drain.clients import waits
 from unmoor.drain.deadlines import rollout_deadline
+from unmoor.drain.durations import batch_limits
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Stall, StallReason
 from unmoor.model.duration import format_duration, format_rounded
@@ -40,7 +41,7 @@ from unmoor.policy.forecast import round_length
 from unmoor.policy.forecast.node_holds import gives_way, index_holds, list_node_holds, may_last
 from unmoor.policy.holds import deadline_schedule
 from unmoor.policy.holds.budget_accounting import get_budget_counts
-from unmoor.policy.schedules import domains, durations, pace, pod_windows, windows
+from unmoor.policy.schedules import domains, pace, pod_windows, windows
 from unmoor.policy.schedules.durations import estimate_round_s, measure_replacements
 from unmoor.policy.schedules.round_assignment import (
     CurrentDomain,
@@ -298,7 +299,7 @@ def _read_backlog(
         own = (hold for hold in held.get(member.node.name, ()) if hold.scope is Scope.NODE)
         last = max(_list_waits(own, now, {}), default=_Wait(0, Control.BLOCKED))
         nodes.append((member.node, last))
-    find_limit = round_length.find_limit if is_continuous else durations.find_limit
+    find_limit = round_length.find_limit if is_continuous else batch_limits.find_limit
     queues = list_long_queues(view, [member.node.name for member in members], find_limit)
     protected_until = max(_list_protected_ends(ctx, waiting, held, round_s), default=0.0)
     longest = next(iter(queues), None)

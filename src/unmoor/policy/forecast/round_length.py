@@ -8,21 +8,16 @@ from collections.abc import Sequence
 from math import ceil
 from statistics import mean
 
-from unmoor.drain.surges.surge_eligibility import will_surge
-from unmoor.drain.workloads.workload_health.start_time import (
-    IMAGE_PULL_S,
-    get_start_time,
-    measure_start_s,
-)
+from unmoor.drain.durations import batch_limits, drain_length
+from unmoor.drain.durations.batch_limits import Limit
+from unmoor.drain.durations.drain_length import Assumptions
+from unmoor.drain.durations.pod_times import Bound, estimate_start_s
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.schedules import durations
-from unmoor.policy.schedules.durations import Limit
-from unmoor.policy.schedules.workload_queues import MAX_STOP_S
 from unmoor.policy.types import Candidate
 
 MAX_SAMPLED_NODES = 40
-LONG_GRACE_SHARE = 0.25
 
 
 def estimate_s(
@@ -45,34 +40,12 @@ def estimate_s(
 
 
 def find_limit(view: View, pod: Pod) -> Limit | None:
-    """Like ``durations.find_limit``, but with a guess for a start of unknown length."""
-    limit = durations.find_limit(view, pod)
-    return _guess_start(view, pod, limit) if limit else None
-
-
-def _guess_start(view: View, pod: Pod, limit: Limit) -> Limit:
-    """If the pod does not show how long its start took, assume half of what the probes allow."""
-    start = get_start_time(view, pod)
-    guess_s = 0 if measure_start_s(view, pod) else (start.limit_s - IMAGE_PULL_S) / 2
-    return limit._replace(start_s=max(limit.start_s, guess_s))
+    """Like ``batch_limits.find_limit``, but with a guess for a start of unknown length."""
+    if (limit := batch_limits.find_limit(view, pod)) is None:
+        return None
+    return limit._replace(start_s=max(limit.start_s, estimate_start_s(view, pod, Bound.USUAL)))
 
 
 def _estimate_drain_s(view: View, nodes: Sequence[Candidate]) -> float:
-    """Return how long these nodes drain together. Each workload moves in its own batches."""
     evicted = [pod for node in nodes for pod in node.pods]
-    lengths_s = [*map(_estimate_stop_s, evicted)]
-    for workload, pods in durations.group_ready(view, evicted).items():
-        pod, stop_s = pods[0], _estimate_stop_s(pods[0])
-        found = durations.find_limit(view, pod)
-        limit = found or durations.build_limit(view, pod, workload, len(pods))
-        limit = _guess_start(view, pod, limit).cap_stop(stop_s)
-        spare = 0 if will_surge(view, pod) else limit.pods - limit.surging
-        # The node does not wait for the replacements of its last pods, unless those surge.
-        lengths_s.append(limit.estimate_moves_s(max(len(pods) - spare, 0)) + stop_s)
-    return view.settings.load_balancer_wait_s + max(lengths_s, default=0) + durations.NODE_DELETE_S
-
-
-def _estimate_stop_s(pod: Pod) -> float:
-    """Return how long the pod usually needs to stop, which no cluster shows."""
-    usual_s = min(pod.grace_s, durations.USUAL_STOP_S)
-    return usual_s + LONG_GRACE_SHARE * (min(pod.grace_s, MAX_STOP_S) - usual_s)
+    return drain_length.estimate(view, evicted, Assumptions(Bound.USUAL)).drained_s

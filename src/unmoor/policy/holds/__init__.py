@@ -4,7 +4,7 @@
 for proposals, validation, the three drains and the reports. The other modules have the checks,
 which read their facts from the packages below. CONTRIBUTING.md has the steps to add a rule.
 
-``held_drains`` applies the decisions of ``policy.pod_moves`` to the nodes of a command, and
+``held_drains`` applies the decisions of ``drain.table`` to the nodes of a command, and
 ``expiry_forecast`` finds the held nodes that Karpenter will delete before they are replaced.
 ``deadline_overrides`` says what gives way to a pool's deadline, and ``deadline_schedule`` when.
 

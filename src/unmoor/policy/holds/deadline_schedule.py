@@ -16,13 +16,16 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum, auto
-from math import ceil, inf
+from math import inf
 from statistics import mean
 from typing import NamedTuple
 
 from unmoor.drain import pods
 from unmoor.drain.deadlines import rollout_deadline
 from unmoor.drain.deadlines.forced_drain import MAX_GRACE_SHARE
+from unmoor.drain.durations import drain_length
+from unmoor.drain.durations.drain_length import Assumptions, DrainLength
+from unmoor.drain.durations.pod_times import Bound
 from unmoor.drain.surges.surge_eligibility import surges_at_deadline, will_surge
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -111,13 +114,6 @@ class _DueNode(NamedTuple):
     max_stop_s: float
 
 
-class _Length(NamedTuple):
-    """How long a round takes until its nodes are empty, and until their pods are back as well."""
-
-    drained_s: float
-    settled_s: float
-
-
 class _Backlog:
     """The nodes of one pool that have a deadline, and what limits their rounds."""
 
@@ -185,31 +181,20 @@ class _Backlog:
         start = calendar.find_last_start(min(end - settled_s, drained_by - drained_s))
         return start, calendar.find_start(start)[1] if start > -inf else 1
 
-    def estimate(self, members: Sequence[_DueNode], margin: float) -> _Length:
+    def estimate(self, members: Sequence[_DueNode], margin: float) -> DrainLength:
         """Return the length of a round, with what past rounds took beyond such an estimate."""
         unexplained_s = max(self._measured_s - self._add_up(members, 1.0).settled_s, 0.0)
-        return _Length(*(s + margin * unexplained_s for s in self._add_up(members, margin)))
+        return DrainLength(*(s + margin * unexplained_s for s in self._add_up(members, margin)))
 
-    def _add_up(self, members: Sequence[_DueNode], margin: float) -> _Length:
+    def _add_up(self, members: Sequence[_DueNode], margin: float) -> DrainLength:
         """Grace periods and the interval between passes are upper bounds, and need no margin."""
-        view, settings = self.view, self.view.settings
         moved = [pod for node in members for pod in node.pods]
         max_stop_s = min(node.max_stop_s for node in members)
-        # A drain may order its workloads, so the longest stop can follow the longest queue.
-        stop_s = min(max((pod.grace_s for pod in moved), default=0), max_stop_s)
-        common_s = settings.timing.disruption_interval_s + settings.load_balancer_wait_s + stop_s
-        common_s += margin * self._launch_s + durations.NODE_DELETE_S
-        lengths = [_Length(common_s, common_s)]
-        for workload, own in durations.group_ready(view, moved).items():
-            found = durations.find_limit(view, own[0])
-            limit = found or durations.build_limit(view, own[0], workload, len(own))
-            limit = limit.without_surges()
-            start_s, earlier_batches = margin * limit.start_s, ceil(len(own) / limit.pods) - 1
-            queued_s = common_s + earlier_batches * (min(limit.stop_s, max_stop_s) + start_s)
-            # Even without a limit, the last replica may wait for the successor of another one.
-            awaits_start = _may_surge(view, own[0]) or (found is None and len(own) > 1)
-            lengths.append(_Length(queued_s + start_s * awaits_start, queued_s + start_s))
-        return _Length(*map(max, zip(*lengths, strict=True)))
+        assumed = Assumptions(Bound.LONGEST, max_stop_s, start_margin=margin, surges=_may_surge)
+        before_s = self.view.settings.timing.disruption_interval_s + margin * self._launch_s
+        return DrainLength(
+            *(before_s + s for s in drain_length.estimate(self.view, moved, assumed))
+        )
 
 
 def _may_surge(view: View, pod: Pod) -> bool:

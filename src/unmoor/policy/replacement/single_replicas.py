@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from unmoor.drain.deadlines import lifetime
+from unmoor.drain.durations import batch_limits
 from unmoor.engine.results import SchedulingResult, placeholder_name
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
@@ -39,7 +40,7 @@ from unmoor.policy.modes.soft_taint_choice import uses_soft_taints
 from unmoor.policy.provisioning.reservations import find_over_limits
 from unmoor.policy.replacement.wave_queues import is_slow_workload
 from unmoor.policy.rescheduling.prediction import Drain, build_expected_node, predict_drain
-from unmoor.policy.schedules import allowed_times, durations
+from unmoor.policy.schedules import allowed_times
 from unmoor.policy.selection.availability import Availability
 from unmoor.policy.selection.open_nodes import is_counted_by_karpenter
 
@@ -54,7 +55,7 @@ MAX_ADDITIONS = 2
 def list_costly_to_move(view: View, node_names: Iterable[str]) -> list[Pod]:
     """Return the pods that are down while they move, and those of slow workloads."""
     pods = [pod for name in node_names for pod in view.pods_on(name) if is_reschedulable(pod)]
-    groups = durations.group_ready(view, pods).values()
+    groups = batch_limits.group_ready(view, pods).values()
     slow = {pod.uid for group in groups if is_slow_workload(view, group[0]) for pod in group}
     return [pod for pod in pods if pod.uid in slow or is_known_outage(view, pod)]
 

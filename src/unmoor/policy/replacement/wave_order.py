@@ -12,13 +12,18 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from math import ceil
 
+from unmoor.drain.durations.batch_limits import (
+    Limit,
+    count_limited,
+    find_ranking_limit,
+    group_ready,
+)
 from unmoor.drain.pods import is_stateful
 from unmoor.drain.workloads.workload_health.start_time import measure_start_s
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
 from unmoor.policy.context.context import DisruptionContext
-from unmoor.policy.schedules.durations import Limit, count_limited, find_ranking_limit, group_ready
 from unmoor.policy.types import MAX_BATCH_NODES, Candidate
 
 MAX_COMPARED = 20

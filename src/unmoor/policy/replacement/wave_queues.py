@@ -10,6 +10,8 @@ from math import inf
 from typing import NamedTuple
 
 from unmoor.drain.deadlines import forced_drain, reclaim
+from unmoor.drain.durations import batch_limits
+from unmoor.drain.durations.batch_limits import USUAL_STOP_S, Limit
 from unmoor.drain.facts import availability
 from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.floor import get_floor
@@ -26,8 +28,7 @@ from unmoor.policy.backoffs import MAX_MIN_READY_S
 from unmoor.policy.budgets import voluntary_commands
 from unmoor.policy.context.context import DisruptionContext
 from unmoor.policy.holds import other_commands
-from unmoor.policy.schedules import durations, pace
-from unmoor.policy.schedules.durations import USUAL_STOP_S, Limit
+from unmoor.policy.schedules import pace
 from unmoor.policy.types import Candidate
 from unmoor.steps.verdict import FORCING_METHODS, Ends, Hold, Method, Reason
 
@@ -102,7 +103,7 @@ class WaveQueues:
 
     def _add_node(self, node: Node, method: str) -> None:
         pods = self._ctx.candidate_cache.get_counted_pods(node.name)
-        for workload, own in durations.group_ready(self._ctx.view, pods).items():
+        for workload, own in batch_limits.group_ready(self._ctx.view, pods).items():
             self._queues[workload] = self._extend(workload, node, method, own)
 
     def _extend(self, workload: Workload, node: Node, method: str, pods: list[Pod]) -> _Queue:
@@ -114,7 +115,7 @@ class WaveQueues:
         view = self._ctx.view
         # Under a pace, a node that is left out waits for a whole interval.
         is_paced = bool(pace.get_interval_s(candidate.node_pool, self._budget_reason))
-        for workload, pods in durations.group_ready(view, candidate.pods).items():
+        for workload, pods in batch_limits.group_ready(view, candidate.pods).items():
             starting = self._count_starting(workload, pods[0])
             ahead = starting + self._queues.get(workload, _Queue()).pods
             total = ahead + len(pods)
@@ -167,14 +168,14 @@ class WaveQueues:
 
 
 def find_queue_limit(view: View, pod: Pod, starting: int = 0) -> Limit | None:
-    """Like ``durations.find_limit``, but also for an owner that only keeps its last pod."""
-    if limit := durations.find_limit(view, pod, starting):
+    """Like ``batch_limits.find_limit``, but also for an owner that only keeps its last pod."""
+    if limit := batch_limits.find_limit(view, pod, starting):
         return limit
     floor = get_floor(view, pod)
     if floor is None or floor.replicas or pod_groups.get_gang(view, pod):
         return None
     spare = floor.workload.count_serving(view) + starting - floor.pods
-    return durations.build_limit(view, pod, floor.workload, spare) if spare > 0 else None
+    return batch_limits.build_limit(view, pod, floor.workload, spare) if spare > 0 else None
 
 
 def is_slow_workload(view: View, pod: Pod) -> bool:

@@ -12,12 +12,12 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from unmoor.drain.durations import batch_limits
 from unmoor.drain.workloads import workload_health
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.rescheduling.remaining_pods import RemainingPods
-from unmoor.policy.schedules import durations
 
 TOLERANCE_S = 30.0
 """The order may prolong a command by this much, so that pods which start quickly keep to it."""
@@ -77,6 +77,6 @@ def _estimate(view: View, owner_uid: str, unmoved: int, starting: int) -> _Estim
     workload = workload_health.get_workload(view, ready[0]) if unmoved and ready else None
     if workload is None:
         return _Estimate()
-    limit = durations.find_ranking_limit(view, workload, ready, starting)
+    limit = batch_limits.find_ranking_limit(view, workload, ready, starting)
     move_s = limit.estimate_moves_s(unmoved + min(starting, limit.pods))
     return _Estimate(move_s - limit.batch_s, move_s)

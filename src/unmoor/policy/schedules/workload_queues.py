@@ -4,20 +4,19 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from unmoor.drain.durations import batch_limits
+from unmoor.drain.durations.pod_times import MAX_STOP_S, POD_START_S
 from unmoor.drain.facts.floor import get_floor
 from unmoor.drain.pods import is_stateful
 from unmoor.drain.workloads.workload_health.start_time import measure_start_s
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import MINUTE
 from unmoor.model.state.snapshot import View
-from unmoor.policy.schedules import durations
 
 MIN_LENGTH_S = 5 * MINUTE
 """A shorter queue takes no longer than a usual round."""
 MIN_SERIAL_S = 15 * MINUTE
 """Stateless pods usually move several at a time, and matter only if one by one took this long."""
-MAX_STOP_S = 10 * MINUTE
-"""Some operators set a grace period of days, which would otherwise decide a whole pool's timing."""
 
 
 class WorkloadQueue(NamedTuple):
@@ -34,13 +33,13 @@ class WorkloadQueue(NamedTuple):
 def list_long_queues(
     view: View,
     node_names: Sequence[str],
-    find_limit: Callable[[View, Pod], durations.Limit | None] = durations.find_limit,
+    find_limit: Callable[[View, Pod], batch_limits.Limit | None] = batch_limits.find_limit,
 ) -> tuple[WorkloadQueue, ...]:
     """Return the queues, longest first. Their turns are in the order of ``node_names``."""
     ranks = {name: rank for rank, name in enumerate(node_names)}
     on_nodes = (pod for name in node_names for pod in view.pods_on(name))
     queues = []
-    for pods in durations.group_ready(view, on_nodes).values():
+    for pods in batch_limits.group_ready(view, on_nodes).values():
         limit = find_limit(view, pods[0]) if _may_be_long(view, pods) else None
         if limit is None or len(pods) <= limit.pods:
             continue
@@ -61,7 +60,7 @@ def _may_be_long(view: View, pods: Sequence[Pod]) -> bool:
     if not start_s or is_stateful(pods[0]):
         return True
     min_ready_s = floor.min_ready_s if (floor := get_floor(view, pods[0])) else 0
-    return len(pods) * (max(start_s, durations.POD_START_S) + min_ready_s) >= MIN_SERIAL_S
+    return len(pods) * (max(start_s, POD_START_S) + min_ready_s) >= MIN_SERIAL_S
 
 
 def sum_longest_turns_s(queues: Sequence[WorkloadQueue]) -> float:

@@ -110,7 +110,10 @@ def _describe_price(plan: PlanDocument, command: PlanCommand) -> str:
 
 
 def _describe_time(command: PlanCommand) -> str:
-    duration = format_approx_duration(command.duration_seconds)
+    duration = longest = format_approx_duration(command.duration_seconds)
+    usual = format_approx_duration(command.usual_duration_seconds or command.duration_seconds)
+    if usual != longest:
+        duration = f"{usual}, or {longest} with whole grace periods"
     if command.disruption:
         return f"has started as disruption/{command.disruption}, and ends in {duration}"
     return f"starts {_describe_start(command)}, takes {duration}{_describe_bake(command)}"

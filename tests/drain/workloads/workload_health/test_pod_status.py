@@ -175,7 +175,9 @@ SIDECARS = [probed(SLOW, name="proxy"), probed(readiness=TWICE, name="no-startup
     ),
 )
 def test_the_usual_and_the_longest_start(objects, options, expected):
-    assert workload_health.get_start_time(build_view(objects), objects[0], **options) == expected
+    start = workload_health.get_start_time(build_view(objects), objects[0], **options)
+
+    assert start[:3] == expected
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,8 @@ class StartTime(NamedTuple):
     usual_s: float = 0.0
     limit_s: float = 0.0
     basis: str = ""
+    is_measured: bool = False
+    """A running pod shows how long it needed."""
 
 
 class _ProbeTime(NamedTuple):
@@ -75,7 +77,7 @@ def get_start_time(view: View, pod: Pod, recorded_s: float = 0.0) -> StartTime:
         limit_s = MAX_START_S
         basis += f", capped at {format_duration(MAX_START_S)}"
     usual_s = max(measured_s, probes.min_s)
-    return StartTime(min(usual_s, limit_s), limit_s, basis)
+    return StartTime(min(usual_s, limit_s), limit_s, basis, is_measured=measured_s > 0)
 
 
 def measure_start_s(view: View, pod: Pod) -> float:
