@@ -4,5 +4,6 @@
 and ``agent`` are the two processes that keep running, and ``connect`` opens the connection to a
 cluster.
 
-This package may import every other except ``sim``. Decision logic belongs in ``policy``.
+This package may import every other except ``sim``. Decision logic belongs in ``policy`` and
+``drain``.
 """

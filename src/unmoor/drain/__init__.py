@@ -1,8 +1,8 @@
 """Decides and carries out a drain, so that it is as gentle as each workload's rolling update.
 
 Every drain uses this package: those of unmoor's commands, ``unmoor drain``, and the drains of other
-clients under the eviction webhook. It is pure, and knows no other feature. Drift, repair and
-deadlines hand it values, which ``policy/drains.py`` collects.
+clients under the eviction webhook. It does no I/O, and does not import ``policy``.
+``policy/drains.py`` passes in what it needs from drift, repair and deadlines.
 
 Read these files in order:
 
@@ -17,7 +17,7 @@ Read these files in order:
 |---|---|
 | ``facts`` | floors, availability, successors and patience |
 | ``workloads`` | what a pod belongs to, and whether its workload is healthy |
-| ``pdbs`` | what PDBs allow, and when a drain passes them |
+| ``pdbs`` | what PDBs allow, and when a drain bypasses them |
 | ``surges`` | how a successor starts first, and how that is undone |
 | ``evictions`` | the order of the pods, and the requests that remove them |
 | ``deadlines`` | when a drain must end |

@@ -53,7 +53,7 @@ class RolloutState(NamedTuple):
 
 
 class NodeDeadlines:
-    """The limits that a due node sets to the wait for each workload. This base has none."""
+    """The deadlines of each workload's wait on a node that must go. This base class has none."""
 
     def get_patience_s(self) -> float:
         """Return the length of ``Patience.MAX_WAIT``."""
@@ -157,7 +157,7 @@ class MoveContext:
         return known or Wait(self.moment.wall.replace(microsecond=0))
 
     def is_returning_together(self, pod: Pod) -> bool:
-        """Return whether the pod keeps returning to a node that must go, and so goes with it."""
+        """Return whether the pod keeps being scheduled back onto a node that must be removed."""
         return pod.uid in self.returning and not self.drain.is_optional
 
     @cached_property

@@ -77,7 +77,7 @@ def decide(facts: PodFacts) -> Ruling:
         return _evict(Row.PINNED, facts)
     if _may_await_node(facts) and facts.has_patience_ended and _lacks_only_room(facts):
         return _evict(Row.NO_ROOM, facts)
-    if has_waited_in_vain(facts) and _may_be_in_the_way(facts):
+    if has_wait_expired(facts) and _may_be_in_the_way(facts):
         return _evict(Row.IN_THE_WAY, facts)
     return Ruling(Row.NEEDED, MoveAction.KEEP if _keeps_node(facts) else MoveAction.WAIT)
 
@@ -130,7 +130,7 @@ def _is_surge_delayed(facts: PodFacts) -> bool:
 
 
 def would_not_come_back(facts: PodFacts) -> bool:
-    """Such a pod stays, even above the floor."""
+    """Return whether its successor is expected to fail. It then stays even above the floor."""
     if facts.surge_has_failed or facts.given.earlier_failure or facts.would_leave_shared_volume:
         return True
     return facts.successor_would_fail and not facts.surge_tries_successor
@@ -151,7 +151,7 @@ def can_be_spared(facts: PodFacts) -> bool:
 
 
 def _is_stuck(facts: PodFacts) -> bool:
-    """Return whether only its workload holds the pod, and its surge, if any, has had its time."""
+    """Return whether no PDB blocks the pod, and it has no surge that is worth waiting for."""
     if facts.is_held_by_pdb:
         return False
     is_surging = facts.is_released and facts.should_surge and not facts.surge_has_failed
@@ -169,8 +169,8 @@ def _lacks_only_room(facts: PodFacts) -> bool:
     return facts.is_single_replica or not (facts.is_last_pod or facts.costs_majority)
 
 
-def has_waited_in_vain(facts: PodFacts) -> bool:
-    return _is_stuck(facts) and (facts.has_patience_ended or facts.has_sick_member)
+def has_wait_expired(facts: PodFacts) -> bool:
+    return _is_stuck(facts) and (facts.has_patience_ended or facts.has_long_unavailable_pod)
 
 
 def _may_be_in_the_way(facts: PodFacts) -> bool:

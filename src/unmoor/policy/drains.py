@@ -1,4 +1,4 @@
-"""Hands a drain the values of the features that it does not know: drift, repair and deadlines."""
+"""Builds a drain's inputs from drift, repair and deadlines, which its package cannot import."""
 
 from datetime import datetime
 from functools import partial
@@ -41,7 +41,7 @@ def build_client_context(view: View, node: Node, moment: Moment, username: str =
 def get_returning_pods_end(
     view: View, node: Node, moment: Moment, command: Disruption
 ) -> datetime | None:
-    """Return when returning pods go with a due node. Its pool's rollout may rule that out."""
+    """Return the deadline for the pods that keep being scheduled back onto the node, if any."""
     state = rollout.describe_for_drain(view, node, command, moment)
     has_period = forced_drain.get_grace_period_s(view, node) is not None
     may_go = has_period or state.template is Template.PASSED

@@ -22,7 +22,6 @@ from tests.support.policy.tables import (
 )
 from unmoor.drain import decision
 from unmoor.drain.context import MoveContext, RolloutState, Template
-from unmoor.drain.facts import patience
 from unmoor.drain.messages.rulings import Obstacle, find_obstacle
 from unmoor.drain.recovery import old_template
 from unmoor.model import names
@@ -73,7 +72,9 @@ def build_context(objects, options):
     row("a new replica has restarted it", False, THREE, OVER, replica("web-2", 2 * HOUR)),
 )
 def test_whether_the_patience_has_ended(objects, options, expected):
-    assert patience.has_ended(build_context(objects, options), objects[0]) is expected
+    facts = decision.get_facts(build_context(objects, options), objects[0])
+
+    assert facts.has_patience_ended is expected
 
 
 @table(

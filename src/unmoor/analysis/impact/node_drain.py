@@ -251,7 +251,8 @@ class _GroupDrain:
             if move.action is MoveAction.EVICT or is_pdb_final:
                 continue
             ctx = self._get_context()
-            if (end := patience.get_end(ctx, pod)) and not patience.has_ended(ctx, pod):
+            end = patience.get_end(ctx, pod)
+            if end and not decision.get_facts(ctx, pod).has_patience_ended:
                 left_s = (end - ctx.moment.wall).total_seconds()
                 delays.append(min(left_s, IDLE_STEP_S) if left_s > 0 else IDLE_STEP_S)
         return min(delays, default=0.0)

@@ -77,12 +77,13 @@ def find_ranking_limit(
     """Return the limit by which workloads are compared. Pods without one are a single batch.
 
     Running pods may have started long ago or from a warm cache, and a slow workload that is ranked
-    too low ends a rollout alone. So a start counts as halfway between the usual and the longest.
+    too low is still moving after all others have finished. So a start counts as halfway between
+    the usual and the longest.
     """
     limit = find_limit(view, pods[0], starting) or build_limit(view, pods[0], workload, len(pods))
     start = workload_health.get_start_time(view, pods[0])
-    doubt_s = max(start.limit_s - IMAGE_PULL_S - start.usual_s, 0)
-    return limit.cap_stop(USUAL_STOP_S)._replace(start_s=limit.start_s + doubt_s / 2)
+    uncertainty_s = max(start.limit_s - IMAGE_PULL_S - start.usual_s, 0)
+    return limit.cap_stop(USUAL_STOP_S)._replace(start_s=limit.start_s + uncertainty_s / 2)
 
 
 def build_limit(view: View, pod: Pod, workload: workload_health.Workload, size: int) -> Limit:

@@ -37,7 +37,7 @@ class Assumptions(NamedTuple):
     keeps_floors: bool = True
     surges: Callable[[View, Pod], bool] = will_surge
     scale: Callable[[int, int], int] = lambda count, _total: count
-    """Turns the pods of a sample of nodes, and all pods of their queue, into those of a round."""
+    """Returns how many pods of a queue a round moves, given those of a sample and the total."""
 
 
 class DrainLength(NamedTuple):

@@ -21,7 +21,7 @@ LONG_GRACE_SHARE = 0.25
 MAX_STOP_S = 10 * MINUTE
 """Some operators set a grace period of days, which would otherwise decide a whole pool's timing."""
 POD_START_S = 10
-"""A start that nothing has measured takes at least this long."""
+"""The minimum for a start that was not measured, and for the longest estimate of any start."""
 
 
 class Bound(Enum):

@@ -28,7 +28,7 @@ from unmoor.model.config.settings import LAST_REPLICA_WAIT
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import HOUR, add_seconds
 
-SICK_MEMBER_S = 1 * HOUR
+LONG_UNAVAILABLE_S = 1 * HOUR
 """One member that stays unavailable must not keep each node of a large workload for days."""
 
 
@@ -83,15 +83,12 @@ def get_end(ctx: MoveContext, pod: Pod) -> datetime | None:
     return start and add_seconds(start, length_s)
 
 
-def has_ended(ctx: MoveContext, pod: Pod) -> bool:
-    """Before a drain, no move has begun that could time out."""
+def is_past_end(ctx: MoveContext, pod: Pod) -> bool:
     end = get_end(ctx, pod)
-    if end is None or ctx.moment.wall < end:
-        return False
-    return ctx.drain.started is None or move_clock.has_timed_out(ctx, pod)
+    return end is not None and ctx.moment.wall >= end
 
 
-def has_sick_member(ctx: MoveContext, pod: Pod) -> bool:
+def has_long_unavailable_pod(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a pod has been unavailable for an hour, and no other one is on its way."""
     if get_length_s(ctx, pod) == inf or (floor := get_workload_floor(ctx.view, pod)) is None:
         return False
@@ -99,7 +96,7 @@ def has_sick_member(ctx: MoveContext, pod: Pod) -> bool:
     unready = (p for workload in workloads for p in workload.list_unready(ctx.view))
     # A failed pod stays for days after it has been replaced, and is no longer a member.
     times = (_get_unavailable_time(p) for p in unready if not p.is_terminal)
-    is_sick = any(ctx.moment.since_s(time) >= SICK_MEMBER_S for time in times)
+    is_sick = any(ctx.moment.since_s(time) >= LONG_UNAVAILABLE_S for time in times)
     return is_sick and not move_clock.is_successor_starting(ctx, pod)
 
 

@@ -123,7 +123,7 @@ class PodFacts:
 
     @property
     def may_halt_rollout(self) -> bool:
-        """The drain is a rollout's canary, and an unready pod of a surge may yet halt that."""
+        """The drain is a rollout's canary, and an unready pod of a surge may still halt it."""
         return self.ctx.rollout.has_unready_surges
 
     # Time
@@ -133,11 +133,11 @@ class PodFacts:
         """Only the pod's grace period and ten seconds are left until it dies anyway.
 
         The hard end is that of a spot warning, a ``terminationGracePeriod`` or a ``--deadline``.
-        Under a spot warning of two minutes, a grace period claims at most one of them.
+        After a spot warning of two minutes, at most one minute is reserved for the grace period.
         """
         return patience.is_hard_end_near(self.ctx, self.pod)
 
-    @property
+    @cached_property
     def has_move_timed_out(self) -> bool:
         """No pod of the workload has stopped, started or become available for a move's timeout.
 
@@ -156,14 +156,15 @@ class PodFacts:
         repair, and for a best-effort surge, it ends with the move's timeout. It restarts whenever
         a new replica becomes available.
         """
-        return patience.has_ended(self.ctx, self.pod)
+        is_over = patience.is_past_end(self.ctx, self.pod)
+        return is_over and (not self.has_drain_begun or self.has_move_timed_out)
 
-    @property
-    def has_sick_member(self) -> bool:
+    @cached_property
+    def has_long_unavailable_pod(self) -> bool:
         """Another pod has been unavailable for an hour, none is starting, and the patience is not
         endless.
         """
-        return patience.has_sick_member(self.ctx, self.pod)
+        return patience.has_long_unavailable_pod(self.ctx, self.pod)
 
     @property
     def will_wait_end(self) -> bool:
@@ -213,7 +214,7 @@ class PodFacts:
 
     @property
     def is_leaving_together(self) -> bool:
-        """It keeps returning, and the node must go, so that it takes those pods with it."""
+        """It keeps returning to a node that must go, so all such pods are evicted together."""
         return self.ctx.is_returning_together(self.pod)
 
     # The floor
@@ -223,7 +224,7 @@ class PodFacts:
         """Compares the workload with the floor that ``table.choose_floor`` gives the pod."""
         return floor_check.compare_with_floor(self.ctx, self.pod, self._get_floor_kind)
 
-    @property
+    @cached_property
     def floor(self) -> FloorCheck | None:
         """The ``comparison``, or None if neither a floor nor a partner can hold the pod."""
         check = self.comparison if workload_health.is_serving(self.view, self.pod) else None
@@ -426,7 +427,7 @@ class PodFacts:
 
     @property
     def surge_awaits_spread_mark(self) -> bool:
-        """It is replaced, but its successor skews a spread and must be marked to move again."""
+        """Its successor is ready, but skews a spread and must be marked for a second surge."""
         if not (self.is_released and self.is_replaced):
             return False
         return second_surge.find_unmarked(self.view, self.pod, self.ctx.moment) is not None
@@ -461,7 +462,7 @@ class PodFacts:
 
     @property
     def awaits_released_siblings(self) -> bool:
-        """It need not surge and cannot, and the pods that surge for speed take the spare turns."""
+        """It neither needs to surge nor can, and waits for the replicas that surge for speed."""
         return self._turn is optional_surge.Turn.AFTER_RELEASED
 
     @cached_property

@@ -5,6 +5,7 @@ from unmoor.drain.facts import move_clock
 from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.floor import Floor, get_workload_floor
 from unmoor.drain.facts.floor_check import FloorCheck
+from unmoor.drain.facts.pod_facts import PodFacts
 from unmoor.drain.pod_move import PodMove
 from unmoor.drain.surges import surge, surge_eligibility
 from unmoor.drain.workloads import deployments, workload_health
@@ -16,11 +17,12 @@ from unmoor.model.state.snapshot import View
 from unmoor.steps.verdict import Reason
 
 
-def explain_wait(move: PodMove, ctx: MoveContext, pod: Pod, check: FloorCheck) -> PodMove:
+def explain_wait(move: PodMove, facts: PodFacts, check: FloorCheck) -> PodMove:
     """A wait during a drain is a warning once its move has timed out."""
+    ctx, pod = facts.ctx, facts.pod
     if ctx.drain.started is None:
         return _describe_lasting_wait(move, ctx, pod, check)
-    if not move_clock.has_timed_out(ctx, pod):
+    if not facts.has_move_timed_out:
         return _describe_wait(move, ctx, pod, check)
     move = move._replace(is_warning=True)
     if ctx.is_leaving or ctx.rollout.has_unready_surges:

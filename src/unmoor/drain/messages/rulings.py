@@ -51,7 +51,7 @@ def explain(move: PodMove, facts: PodFacts) -> PodMove:
             return _explain_surge_delay(move, facts) or _explain_futile_move(move, facts)
         case Row.NEEDED:
             move = _explain_need(move, facts)
-            obstacle = find_obstacle(facts) if table.has_waited_in_vain(facts) else None
+            obstacle = find_obstacle(facts) if table.has_wait_expired(facts) else None
             return move._replace(note=obstacle.note) if obstacle else move
         case _ if move.action is MoveAction.WAIT:
             return _explain_pdb_wait(move, facts)
@@ -78,11 +78,10 @@ def find_obstacle(facts: PodFacts) -> Obstacle | None:
 def _explain_eviction(move: PodMove, facts: PodFacts) -> PodMove:
     if not facts.drain_keeps_floors:
         return move
-    if move.row is Row.HARD_END and not table.can_be_spared(facts):
-        return move if facts.is_held_by_pdb else _explain_loss(move, facts)
-    if move.row in {Row.UNPROTECTED, Row.HARD_END, Row.SPARE}:
+    is_harmless = move.row in {Row.UNPROTECTED, Row.SPARE}
+    if is_harmless or (move.row is Row.HARD_END and table.can_be_spared(facts)):
         return _explain_harmless_eviction(move, facts)
-    return _explain_loss(move, facts)
+    return move if facts.is_held_by_pdb else _explain_loss(move, facts)
 
 
 def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
@@ -103,7 +102,7 @@ def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
 
 
 def _explain_loss(move: PodMove, facts: PodFacts) -> PodMove:
-    """Report an eviction that costs the floor. The pod may have waited only for its turn."""
+    """Report an eviction that may take the workload below its floor."""
     view, pod, check = facts.view, facts.pod, facts.comparison
     cause = _BELOW_FLOOR_CAUSES[move.row]
     if move.row is Row.IN_THE_WAY and (problem := floors.describe_problem(facts.ctx, pod)):
@@ -193,7 +192,7 @@ def _explain_need(move: PodMove, facts: PodFacts) -> PodMove:
     if table.would_not_come_back(facts):
         return _explain_failing_successor(move, facts)
     assert facts.floor is not None
-    return floors.explain_wait(move, facts.ctx, facts.pod, facts.floor)
+    return floors.explain_wait(move, facts, facts.floor)
 
 
 def _describe_running_surge(facts: PodFacts) -> str:
@@ -207,7 +206,7 @@ def _describe_running_surge(facts: PodFacts) -> str:
 
 
 def _explain_failing_successor(move: PodMove, facts: PodFacts) -> PodMove:
-    """A failure that one retry may end is no warning yet."""
+    """Do not warn about a failure that one retry may fix."""
     successors, pod = facts.ctx.successors, facts.pod
     failure, is_lasting = facts.given.earlier_failure, True
     if facts.would_leave_shared_volume:

@@ -7,6 +7,7 @@ drain of a client, in the drain of a command, or on a due node that no command h
 from collections.abc import Iterator
 from math import inf
 
+from unmoor.drain import decision
 from unmoor.drain.clients import waits
 from unmoor.drain.clients.drainers import Patience
 from unmoor.drain.context import MoveContext
@@ -75,9 +76,9 @@ def _is_ending(ctx: MoveContext, pod: Pod) -> bool:
         return False
     soon = _look_ahead(ctx, 0)
     return (
-        patience.has_ended(_look_ahead(ctx, length_s), pod)
-        or patience.has_ended(soon, pod)
-        or patience.has_sick_member(soon, pod)
+        decision.get_facts(_look_ahead(ctx, length_s), pod).has_patience_ended
+        or decision.get_facts(soon, pod).has_patience_ended
+        or patience.has_long_unavailable_pod(soon, pod)
     )
 
 

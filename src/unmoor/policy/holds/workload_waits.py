@@ -63,7 +63,7 @@ def _limit_for_workload(
     moves, workload = _build_context(ctx, node, hold, pod), describe_workload(view, pod)
     given = GivenFacts(earlier_failure=StartFailure(hold.cause))
     facts = decision.get_facts(moves, pod, given)
-    obstacle, has_ended = rulings.find_obstacle(facts), table.has_waited_in_vain(facts)
+    obstacle, has_ended = rulings.find_obstacle(facts), table.has_wait_expired(facts)
     if obstacle is Obstacle.CANARY and _may_be_canary(view, node, hold):
         facts = decision.get_facts(moves, pod, given._replace(may_be_canary=True))
     if table.decide(facts).action is not MoveAction.KEEP:
