@@ -26,6 +26,7 @@ TOPICS = {
         "unmoor.maxWait*",
         "unmoor.deadlineDeletesPods",
         "unmoor.webhookCordonWait",
+        "unmoor.allowPending",
         "unmoor.returningPodsThreshold",
         "unmoor.drainDeadline",
     ),

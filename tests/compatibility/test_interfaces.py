@@ -34,6 +34,7 @@ SAMPLE_VALUES = (
 INTENDED_BREAKS = {
     "unmoor swarm": None,
     "swarm": None,
+    "sigs.k8s.io": None,
     "unmoor.app.replay.world:": "unmoor.sim.replay.world:",
     "unmoor.app.survey:assemble": "unmoor.snapshot.loader:assemble",
     "unmoor.app.survey:from_files": "unmoor.snapshot.loader:from_files",

@@ -180,9 +180,9 @@ def case(name, expected, objects, **options):
 
 TURN, SKIPPED, FAILED = "wait max-unavailable", "evict surge-skipped", "keep surge-failed"
 LIMITED, SURGING, PDB = "keep max-unavailable", "wait surging", "wait budget"
-BELOW_FLOOR = "evict max-unavailable"
+BELOW_FLOOR, LOWER_FLOOR = "evict max-unavailable", "evict eviction-not-held"
 FOUR, MOVING = "ready ready ready ready", "ready ready ready starting"
-STUCK, SINGLE = deployment("ready ready ready pending"), deployment()
+STUCK, SINGLE = deployment("ready ready ready pending", surge="false"), deployment()
 LOCKED, CRASHING = surging("starting", 50), surging("crashing", 11)
 REFUSED, KEPT_OUT = surging("", 1, quota=True), surging("kept-out", 11, pod_spec=SPREAD)
 ASKED, STOPS_FIRST = surging("crashing", 11, surge="true"), deployment(strategy=unavailable(1))
@@ -217,7 +217,7 @@ CASES = [
     # A workload with a PDB.
     case("a loose PDB does not lift the floor", "surge", [*deployment(MOVING), pdb(allowed=2)]),
     case("nor that of a StatefulSet", TURN, [*stateful_set(f"{FOUR} {MOVING}"), pdb(allowed=6)]),
-    case("one volume for all", "evict", SHARING, evicts_sibling=True),
+    case("one volume for all", LOWER_FLOOR, SHARING, evicts_sibling=True),
     case("a PDB would keep one of them", PDB, [*SHARING, pdb(allowed=3)], period="24h"),
     case("until the deadline", "evict", [*SHARING, pdb(allowed=3)], period="1h"),
     case("a PDB states the pace", "evict", [*stateful_set(f"{FOUR} {MOVING}"), HALF]),
@@ -265,22 +265,21 @@ CASES = [
     case(
         "a failure does not prolong the last replica's wait",
         "keep pods-cannot-start",
-        deployment("ready starting"),
+        deployment("ready starting", surge="false"),
         waited_s=301,
     ),
     case("the broken member itself", "evict", stateful_set("broken ready ready")),
     # A Deployment without a PDB.
     case("no pod to spare", "surge", deployment(FOUR, strategy=unavailable(0))),
     case("a quarter of three", "surge", THREE),
-    case("three in an older adoption", "evict", THREE, pool=OLD_ADOPTION),
-    case("three that decline", "evict", deployment("ready ready ready", surge="false")),
+    case("three in an older adoption", LOWER_FLOOR, THREE, pool=OLD_ADOPTION),
+    case("three that decline", LOWER_FLOOR, deployment("ready ready ready", surge="false")),
     case("one of three starts", "surge", deployment("ready ready starting")),
     case(
         "one of three that decline starts", TURN, deployment("ready ready starting", surge="false")
     ),
-    case(
-        "a quota refuses a fourth", "undo_surge", surging("ready ready", 0, replicas=3, quota=True)
-    ),
+    case("a quota refuses a fourth", SURGING, surging("ready ready", 0, replicas=3, quota=True)),
+    case("for a minute", "undo_surge", surging("ready ready", 1, replicas=3, quota=True)),
     case(
         "its spread keeps a fourth out",
         "undo_surge",
@@ -316,9 +315,11 @@ CASES = [
     case(
         "one of four has been broken for an hour",
         BELOW_FLOOR,
-        deployment("ready ready ready broken"),
+        deployment("ready ready ready broken", surge="false"),
     ),
-    case("broken pods use maxUnavailable", TURN, deployment(f"{MOVING} ready ready broken broken")),
+    case(
+        "broken pods use maxUnavailable", "surge", deployment(f"{MOVING} ready ready broken broken")
+    ),
     case("replace keeps a majority", LIMITED, NO_SPARE, waited_s=601, method="repair"),
     case("a scale-up adds no allowance", "surge", deployment(MOVING), before=2),
     case("the new pod stays Pending", LIMITED, STUCK, before=4, waited_s=601),
@@ -361,15 +362,28 @@ CASES = [
     case("its move times out", BELOW_FLOOR, STUCK, deleted_at=at(0), waited_s=601),
     case("a distant deadline", TURN, STUCK, period="24h"),
     case("a near deadline", BELOW_FLOOR, STUCK, period="1h"),
-    case("a new pod crashes", "wait pods-cannot-start", deployment("ready ready crashing")),
+    case("a new pod crashes", "surge", deployment("ready ready crashing")),
+    case(
+        "without surges",
+        "wait pods-cannot-start",
+        deployment("ready ready crashing", surge="false"),
+    ),
+    case("a drift tries a surge", "surge", deployment("ready ready crashing"), is_candidate=True),
+    case(
+        "a saving does not",
+        "keep pods-cannot-start",
+        deployment("ready ready crashing"),
+        is_candidate=True,
+        method="consolidation",
+    ),
     # Which single replicas surge.
     case("a single replica", "surge", SINGLE),
-    case("--no-surge", "evict", SINGLE, pool={}),
-    case("its update stops the old pod first", "evict", STOPS_FIRST),
-    case("but the setting asks", "surge", STOPS_FIRST, settings={"unmoor.surge": "all"}),
-    case("but its owner asks", "surge", deployment(surge="true", strategy=unavailable(1))),
+    case("--no-surge", LOWER_FLOOR, SINGLE, pool={}),
+    case("its update stops the old pod first", "surge", STOPS_FIRST),
+    case("the setting asks too", "surge", STOPS_FIRST, settings={"unmoor.surge": "all"}),
+    case("its owner asks too", "surge", deployment(surge="true", strategy=unavailable(1))),
     case("Knative", "surge", with_first(SINGLE, labels=KNATIVE)),
-    case("Knative after a restart", "evict", with_first(SINGLE, RESTARTED, labels=KNATIVE)),
+    case("Knative after a restart", LOWER_FLOOR, with_first(SINGLE, RESTARTED, labels=KNATIVE)),
     case("minAvailable 1", "surge", [*SINGLE, pdb()]),
     case("minAvailable 50%", "surge", [*SINGLE, pdb(min_available="50%")]),
     case("minAvailable 100%", PDB, [*SINGLE, pdb(min_available="100%")]),
@@ -408,18 +422,20 @@ CASES = [
     case("its spread counts the old pod", "undo_surge", KEPT_OUT),
     case("Pending for another cause", FAILED, surging("pending", 11, pod_spec=SPREAD) + failed()),
     # The neighbours of a surge.
-    case("a database alone", "evict", DATABASE),
+    case("a database alone", LOWER_FLOOR, DATABASE),
     case("a database before a surge", SURGING, DATABASE + deployment(app="api")),
     case("a database before a blocked surge", SURGING, DATABASE + deployment(app="api", surge="?")),
     case("a database during a surge", SURGING, DATABASE + surging("starting", 1, "api")),
-    case("a database after a surge", "evict", DATABASE + surging("new", 1, "api")),
+    case("a database after a surge", LOWER_FLOOR, DATABASE + surging("new", 1, "api")),
     case("a database beside a pair", SURGING, DATABASE + deployment("ready ready", "api")),
-    case("whose first surge has succeeded", "evict", DATABASE + deployment("ready new", "api")),
+    case("whose first surge has succeeded", LOWER_FLOOR, DATABASE + deployment("ready new", "api")),
     case("a surge lacks its successor", SURGING, deployment(FOUR) + surging("", 1, "api")),
     case("which it has now", "evict", deployment(FOUR) + surging("starting", 1, "api")),
     case("or has lacked for too long", "evict", deployment(FOUR) + surging("", 11, "api")),
     case("other surges need not wait for it", "surge", SINGLE + surging("", 1, "api")),
-    case("a surge that depends on it", "evict", DATABASE + deployment(app="api", pod_spec=SPREAD)),
+    case(
+        "a surge that depends on it", LOWER_FLOOR, DATABASE + deployment(app="api", pod_spec=SPREAD)
+    ),
     case("a replica beside a surge", "evict", deployment(FOUR) + deployment(app="api")),
     case(
         "a replica beside a retry",

@@ -169,6 +169,7 @@ KEPT, GIVEN_UP = move("KEEP", reason="surge-failed"), move("EVICT", reason="surg
 LAST_POD = "would lose its last pod"
 BELOW_FLOOR = move("EVICT", "its wait has ended", is_warning=True, is_below_floor=True)
 EVICT, SURGE = move("EVICT", reason=None), move("SURGE")
+LOWER_FLOOR = move("EVICT", reason="eviction-not-held", is_warning=True)
 UNDO, REPLACED = move("UNDO_SURGE"), move("EVICT", "replaced by a ready pod")
 DECLINED = deployment(annotations={names.SURGE: "false"})
 RECREATE = deployment(strategy={"type": "Recreate"})
@@ -274,21 +275,28 @@ def build_context(objects, options, *, has_started):
     ),
     row("an evicted pod", EVICT, LAST, seen=seen(QueryKind.EVICTION, "web-0")),
     row("an unreachable pod", EVICT, LAST, host("a", "Unknown", disruption="now")),
-    row("a pod that returns", EVICT, LAST, returning=True),
+    row("a pod that returns", LOWER_FLOOR, LAST, returning=True),
     row("during consolidation", move("WAIT"), LAST, returning=True, method="consolidation"),
-    row("beside another replica", EVICT, QUORUM, returning=True, method="consolidation"),
+    row("beside another replica", LOWER_FLOOR, QUORUM, returning=True, method="consolidation"),
     row("a majority", move("WAIT", "must keep its majority"), QUORUM),
     row("a member that restarts keeps it too", move("WAIT"), RESTARTING[0], QUORUM[1:]),
     row("and counts members that restart", EVICT, RESTARTING[:3], stateful_set(3)),
     row("which still move one at a time", move("WAIT"), RESTARTING, stateful_set(5)),
-    row("one gang needs none", EVICT, leader(0, "all"), leader(1, "all"), stateful_set(3)),
+    row("one gang needs none", LOWER_FLOOR, leader(0, "all"), leader(1, "all"), stateful_set(3)),
     row("gangs of one pod take turns", move("WAIT"), LEADERS[:3], stateful_set(4)),
     row("all gangs are up", EVICT, WORKERS, LEADERS),
     row("a leader waits for another's worker", move("WAIT"), LEADERS, WORKERS, worker(1, unready)),
     row("so does a worker", move("WAIT"), WORKERS, LEADERS, worker(1, unready)),
     row("also for one that is not created yet", move("WAIT"), WORKERS, LEADERS, workers_of(1, 2)),
     row("or is terminating", move("WAIT"), WORKERS, LEADERS, worker(1, terminating)),
-    row("the rest of a gang follows", EVICT, WORKERS, LEADERS[:2], leader(0, build=unready), SET),
+    row(
+        "the rest of a gang follows",
+        LOWER_FLOOR,
+        WORKERS,
+        LEADERS[:2],
+        leader(0, build=unready),
+        SET,
+    ),
     row(
         "a gang that was broken before does not lower the floor",
         move("WAIT"),
@@ -314,7 +322,7 @@ def build_context(objects, options, *, has_started):
     row("or waits for the user", EVICT, updating(type="OnDelete")),
     row("a new node is not in the load balancer yet", move("WAIT"), REGISTERING),
     row("which does not time out", move("WAIT"), REGISTERING, settings=SET_WAIT, waited_s=150),
-    row("it is after three minutes", EVICT, REGISTERING, waited_s=170),
+    row("it is after three minutes", LOWER_FLOOR, REGISTERING, waited_s=170),
     row(
         "or after loadBalancerWait",
         move("WAIT"),
@@ -329,7 +337,7 @@ def build_context(objects, options, *, has_started):
         move("WAIT", "cannot reach"),
         unreachable_under_pdb(7, node("c", disruption="other", labels=EXCLUDED)),
     ),
-    row("other Services reach it at once", EVICT, PAIR, host(since_s=10)),
+    row("other Services reach it at once", LOWER_FLOOR, PAIR, host(since_s=10)),
     row("a node that a user deletes keeps the majority", move("WAIT", "majority"), QUORUM, DELETED),
     row("so does one that its command deletes", move("WAIT"), QUORUM, DELETED_BY_COMMAND),
     row("its turn", move("WAIT", "moves 1 pod at a time"), STUCK, waited_s=599),
@@ -435,7 +443,7 @@ def build_context(objects, options, *, has_started):
         method="repair",
     ),
     # Surges.
-    row("a drain without surges", EVICT, WEB, ASKED, may_surge=False),
+    row("a drain without surges", LOWER_FLOOR, WEB, ASKED, may_surge=False),
     row("a surge after an eviction", EVICT, WEB, ASKED, seen=seen(QueryKind.EVICTION, "web-0")),
     row(
         "an annotated pod cannot surge",
@@ -445,12 +453,29 @@ def build_context(objects, options, *, has_started):
     ),
     row("nobody expects it of an unready one", EVICT, unready("web-0"), ASKED),
     row(
-        "a denied default",
-        move("EVICT", "denied"),
+        "a neighbour needs the quota first",
+        move("WAIT", "needs the quota"),
         WEB,
         deployment(),
         ADOPTED,
-        seen=seen(QueryKind.WRITE, "web-0", problem="FORBIDDEN"),
+        replica_set(1, "api", refusal=FULL_QUOTA),
+        terminating("api-1"),
+    ),
+    row(
+        "a denied default is tried again",
+        move("WAIT", "for a minute", "denied"),
+        WEB,
+        deployment(),
+        ADOPTED,
+        seen=seen(QueryKind.WRITE, "web-0", 59, problem="FORBIDDEN"),
+    ),
+    row(
+        "a denied default",
+        move("EVICT", "denied", is_below_floor=True),
+        WEB,
+        deployment(),
+        ADOPTED,
+        seen=seen(QueryKind.WRITE, "web-0", 60, problem="FORBIDDEN"),
     ),
     row("a rollout", move("WAIT", "rolling out"), WEB, deployment(), revision(), ADOPTED),
     row(
@@ -531,7 +556,7 @@ def build_context(objects, options, *, has_started):
         PAIR,
         ADOPTED,
         seen=THROTTLED,
-        started_s=45,
+        started_s=60,
     ),
     row(
         "its sibling is starting",
@@ -597,16 +622,16 @@ def build_context(objects, options, *, has_started):
         deployment(2, refusal=FULL_QUOTA),
         replica("web-1"),
         released("web-2", gone_by=at(HOUR)),
-        waited_s=239,
+        waited_s=299,
     ),
     row(
-        "for five minutes after the release",
+        "for six minutes after the release",
         move("UNDO_SURGE"),
         OLD,
         deployment(2, refusal=FULL_QUOTA),
         replica("web-1"),
         released("web-2", gone_by=at(HOUR)),
-        waited_s=240,
+        waited_s=300,
     ),
     row(
         "its eviction is in flight",
@@ -655,7 +680,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "nor one that runs to completion",
-        EVICT,
+        LOWER_FLOOR,
         replica("db-0", spec={"restartPolicy": "Never"}),
         replica_set(1, "db"),
         WEB,
@@ -663,7 +688,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "nor one on a deleted node",
-        EVICT,
+        LOWER_FLOOR,
         replica("db-0"),
         replica_set(1, "db"),
         WEB,
@@ -672,7 +697,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "nor one in a drain without surges",
-        EVICT,
+        LOWER_FLOOR,
         replica("db-0"),
         replica_set(1, "db"),
         WEB,
@@ -736,7 +761,7 @@ def build_context(objects, options, *, has_started):
         released("api-1"),
         deployment(1, "api", refusal=FULL_QUOTA),
     ),
-    row("in another namespace", EVICT, PAIR, released("api-0", namespace="other")),
+    row("in another namespace", LOWER_FLOOR, PAIR, released("api-0", namespace="other")),
     row(
         "a stuck rollout does not lower the floor",
         move("WAIT", "waits for its turn"),
@@ -923,7 +948,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "drift does not",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         replica("api-1"),
         deployment(1, "api"),
@@ -934,7 +959,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "nor if that failed elsewhere",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         replica("api-1"),
         deployment(1, "api"),
@@ -960,7 +985,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "so is this one",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         local_service(),
         node("b", labels=EXCLUDED),
@@ -968,7 +993,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "a drain excludes both",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         local_service(),
         node("b", labels=EXCLUDED, disruption="x"),
@@ -992,7 +1017,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "or has failed",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         local_service(),
         node("b", disruption="x"),
@@ -1018,7 +1043,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "a stuck release has no other replica",
-        EVICT,
+        LOWER_FLOOR,
         WEB,
         deployment(),
         revision(),
@@ -1060,7 +1085,7 @@ def build_context(objects, options, *, has_started):
     ),
     row(
         "a deleted node's pod relies on another's",
-        EVICT,
+        LOWER_FLOOR,
         PAIR,
         DELETED,
         node("b", disruption="x", deleted_at=at(0)),

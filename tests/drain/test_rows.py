@@ -50,7 +50,8 @@ def on_a(count, **fields):
         by="drift",
         age_s=25 * MINUTE,
     ),
-    row("no room under a cordon", "NoRoom EVICT", WITHOUT_ROOM, age_s=5 * MINUTE),
+    row("no room under a cordon", "Needed WAIT", WITHOUT_ROOM, age_s=5 * MINUTE),
+    row("and that is accepted", "NoRoom EVICT", WITHOUT_ROOM, age_s=5 * MINUTE, pends=True),
     row(
         "no room for an autoscaler", "Needed WAIT", WITHOUT_ROOM, by="autoscaler", age_s=5 * MINUTE
     ),
@@ -61,7 +62,7 @@ def on_a(count, **fields):
     row("an opt-out", "SurgeUndone UNDO_SURGE", replicas(1, STARTING, surge="false"), by="drift"),
     row("a rollout", "Delayed WAIT", replicas(1), revision(), by="drift"),
     row("two pinned pods", "Pinned EVICT", on_a(2, spec=PINNED), evicting=1),
-    row("a crashing sibling", "Needed WAIT", replicas(8, crashing(age_s=10 * MINUTE)), by="drift"),
+    row("a crashing sibling", "Surge SURGE", replicas(8, crashing(age_s=10 * MINUTE)), by="drift"),
     row(
         "the choice of a node",
         "Needed KEEP",
@@ -89,7 +90,8 @@ def test_the_row_of_a_pod(objects, options, expected):
     view = build_view([pool({names.SURGE_BY_DEFAULT: "true"}), objects])
     pod, *siblings = (pod for pod in view.pods_on("a") if pod.name.startswith("web"))
     started = ago(options.get("age_s", 0))
-    waits = {describe_workload(view, pod): Wait(started, ago(0), others=99)} if started else {}
+    wait = Wait(started, ago(0), others=99, allows_pending=options.get("pends", False))
+    waits = {describe_workload(view, pod): wait} if started else {}
     drainer = DRAINERS[options.get("by", "cordon")]
     drain = build_drain(
         view, view.node("a"), started=started, waits=waits, left_s=options.get("left_s"), **drainer

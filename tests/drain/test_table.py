@@ -57,6 +57,7 @@ def decide(objects, options):
         ago(0),
         restarted_at=ago(options.get("restarted_s")),
         others=options.get("others", 99),
+        allows_pending=options.get("pends", False),
     )
     drain = build_drain(
         view,
@@ -117,6 +118,8 @@ CLOSED_PDB = pdb(min_available="100%")
 PINNED = {"nodeSelector": {names.HOSTNAME: "a"}}
 HOST = node("a", labels={names.HOSTNAME: "a"})
 
+JOINING = node("new", is_ready=False, created_at=ago(30))
+
 STARTING = unready("web-2", **MEMBER)
 STUCK = unready("web-4", 25 * MINUTE, **MEMBER)
 ALSO_STUCK = unready("web-6", 25 * MINUTE, **MEMBER)
@@ -150,7 +153,8 @@ def test_row_unprotected_or_hard_end_evicts_a_pod_that_waiting_cannot_protect(
     row("or of four that decline", WAIT, replicas(4, unready(), surge="false")),
     row("a single replica that cannot surge", EVICT, members(1)),
     row("a surge was requested", SURGE, replicas(4, surge="true")),
-    row("its successor is known to fail", WAIT, replicas(8, crashing("web-7", 200))),
+    row("its successor is known to fail", SURGE, replicas(8, crashing("web-7", 200))),
+    row("and it cannot surge", WAIT, replicas(8, crashing("web-7", 200), surge="false")),
 )
 def test_row_spare_evicts_a_pod_that_the_floor_can_spare(objects, options, expected):
     assert decide(objects, options) == expected
@@ -162,7 +166,11 @@ def test_row_spare_evicts_a_pod_that_the_floor_can_spare(objects, options, expec
     row("its PDB cannot spare it", SURGE, replicas(1), pdb()),
     row("a long drain has yet to try a surge", SURGE, replicas(1), **LATE),
     row("an undone surge starts again", SURGE, replicas(3, restored())),
-    row("unless it was kept out", EVICT, replicas(3, restored(**{names.SURGE_KEPT_OUT: "true"}))),
+    row(
+        "unless it was kept out",
+        BELOW_FLOOR,
+        replicas(3, restored(**{names.SURGE_KEPT_OUT: "true"})),
+    ),
     row("no room yet", WAIT, surging(1, pending("web-9", 200), 200), age_s=200),
     row("a failed surge", KEEP, surging(3, STUCK_SUCCESSOR), by="consolidation", **LATE),
 )
@@ -179,7 +187,7 @@ def pinned_pair():
 @table(
     row("the others are available", BELOW_FLOOR, pinned_pair(), others=1),
     row("a pod of another node is not", WAIT, pinned_pair(), STARTING, others=1),
-    row("a pinned pod does not surge", EVICT, HOST, replicas(1, replica(spec=PINNED))),
+    row("a pinned pod does not surge", BELOW_FLOOR, HOST, replicas(1, replica(spec=PINNED))),
     row("a drifted node does not return", WAIT, pinned_pair(), others=1, by="drift"),
     row("nor does one that is scaled down", WAIT, pinned_pair(), others=1, by="autoscaler"),
     row("its PDB holds it", WAIT, pinned_pair(), CLOSED_PDB, others=1),
@@ -190,9 +198,14 @@ def test_row_pinned_evicts_a_pinned_pod_without_waiting(objects, options, expect
 
 @table(
     row("one of five", WITHOUT_ROOM, members(5, NO_ROOM), others=3, **LATE),
-    row("the patience has not ended", WAIT, members(5, NO_ROOM), others=3, age_s=3 * MINUTE),
-    row("it has restarted", KEEP, members(5, NO_ROOM), others=3, restarted_s=60, **LATE),
-    row("a single replica", WITHOUT_ROOM, surging(1, SUCCESSOR_WITHOUT_ROOM), **LATE),
+    row("an autoscaler may yet react", WAIT, members(5, NO_ROOM), others=3, age_s=44),
+    row("no room can come", WITHOUT_ROOM, members(5, NO_ROOM), others=3, age_s=45),
+    row("a node is joining", WAIT, members(5, NO_ROOM), JOINING, others=3, age_s=3 * MINUTE),
+    row("but not in time", WITHOUT_ROOM, members(5, NO_ROOM), JOINING, others=3, **LATE),
+    row("it has restarted", KEEP, members(5, NO_ROOM), others=3, restarted_s=40, **LATE),
+    row("one of two is no majority", WAIT, surging(2, pending("web-9", 90), 90), age_s=90),
+    row("a single replica", Obstacle.LAST_POD, surging(1, SUCCESSOR_WITHOUT_ROOM), **LATE),
+    row("--allow-pending", WITHOUT_ROOM, surging(1, SUCCESSOR_WITHOUT_ROOM), pends=True, **LATE),
     row("a full quota", WITHOUT_ROOM, surging(3, [], surge="true", refusal=FULL_QUOTA), **LATE),
     row("one of three", WITHOUT_ROOM, surging(3, SUCCESSOR_WITHOUT_ROOM), **LATE),
     row(
@@ -281,7 +294,7 @@ UNADOPTED = {"rollout": RolloutState(is_adopted=False), **LATE}
         deployment(4, refusal=DENIED),
         **LATE,
     ),
-    row("nor one for a surge", KEEP, surging(3, [], refusal=DENIED), **LATE),
+    row("its surge is tried again", "undo_surge", surging(3, [], refusal=DENIED), **LATE),
     row(
         "the canary has not passed",
         Obstacle.CANARY,

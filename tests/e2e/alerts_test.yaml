@@ -399,15 +399,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: unmoor}
             exp_annotations:
-              summary: The API server cannot reach the eviction webhook, so it admits every eviction.
+              summary: The API server cannot reach the eviction webhook, so it admits every eviction. Run `unmoor status`.
               runbook: docs/operate/monitoring.md#unmoorwebhookunreachable
+  - name: a change of leader refuses a few evictions, and later no replica leads
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_webhook_refusals_without_leader_total{job="unmoor", instance="a", node_name="n1"}', values: "1 3x9 15+12x10"}
+    alert_rule_test:
+      - {alertname: UnmoorWebhookWithoutLeader, eval_time: 4m}
+      - alertname: UnmoorWebhookWithoutLeader
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, node_name: n1}
+            exp_annotations:
+              summary: The drain of node n1 waits because unmoor has no leader. Run `unmoor status`.
+              runbook: docs/operate/monitoring.md#unmoorwebhookwithoutleader
   - name: a drain makes no progress, its patience ends, and a pod is evicted below the floor
     interval: 1m
     input_series:
       - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x30"}
       - {series: 'unmoor_webhook_held_seconds{job="unmoor", instance="a", node_name="n1"}', values: "0+60x30"}
       - {series: 'unmoor_patience_ending{job="unmoor", instance="a", node_name="n2"}', values: "_ _ 1 1 stale"}
-      - {series: 'unmoor_evictions_below_floor_total{job="unmoor", instance="a"}', values: "0x3 1x26"}
+      - {series: 'unmoor_workload_evictions_below_floor_total{job="unmoor", instance="a", workload="deployment/shop/web"}', values: "_x4 1x15 2x10"}
     alert_rule_test:
       - {alertname: UnmoorPatienceEnding, eval_time: 1m}
       - alertname: UnmoorPatienceEnding
@@ -415,25 +428,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: unmoor, node_name: n2}
             exp_annotations:
-              summary: The drain of node n2 may soon take a workload below its floor.
+              summary: The drain of node n2 may soon take a workload below its floor. Run `unmoor status`.
               runbook: docs/operate/monitoring.md#unmoorpatienceending
       - {alertname: UnmoorPatienceEnding, eval_time: 4m}
       - {alertname: UnmoorWorkloadBelowFloor, eval_time: 3m}
       - alertname: UnmoorWorkloadBelowFloor
         eval_time: 4m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: unmoor}
+        exp_alerts: &below_floor
+          - exp_labels: {severity: warning, job: unmoor, workload: deployment/shop/web}
             exp_annotations:
-              summary: A drain has taken a workload below its floor.
+              summary: A drain has taken deployment/shop/web below its floor. Run `unmoor status`.
               runbook: docs/operate/monitoring.md#unmoorworkloadbelowfloor
       - {alertname: UnmoorWorkloadBelowFloor, eval_time: 15m}
+      - {alertname: UnmoorWorkloadBelowFloor, eval_time: 21m, exp_alerts: *below_floor}
       - {alertname: UnmoorWebhookHoldsDrain, eval_time: 10m}
       - alertname: UnmoorWebhookHoldsDrain
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, job: unmoor, node_name: n1}
             exp_annotations:
-              summary: The drain of node n1 has made no progress for ten minutes.
+              summary: The drain of node n1 has made no progress for ten minutes. Run `unmoor status`.
               runbook: docs/operate/monitoring.md#unmoorwebhookholdsdrain
   - interval: 1m
     input_series:

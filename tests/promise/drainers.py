@@ -135,9 +135,14 @@ def _lacks_room_for_too_many(case, result):
     per_node = 1 if case.placement == "one-per-node" else case.pods_per_node
     drained = case.replicas if case.is_parallel else min(per_node, case.replicas)
     is_quorum = not case.is_deployment and case.replicas >= 3
-    kept = case.replicas // 2 + 1 if is_quorum else int(case.replicas > 1)
+    kept = case.replicas // 2 + 1 if is_quorum else int(case.replicas > 1 or _can_surge(case))
     kept = max(kept if case.room == FULL else 0, result.pdb_desired_healthy)
     return case.room != ELASTIC and case.replicas - drained < kept
+
+
+def _can_surge(case):
+    has_extra_pod = case.is_deployment and case.strategy not in {"surge-0", "recreate"}
+    return has_extra_pod and case.tolerates == "none" and case.volume != "ReadWriteOnce"
 
 
 def _is_kept_by_karpenter(case, runs):

@@ -148,7 +148,9 @@ async def test_a_quota_leaves_one_eviction_at_a_time(cluster):
     drift(cluster)
     await cluster.until(lambda: "Deleting" in cluster.phases())
 
-    await cluster.until(lambda: cluster.count_ready() == 2, 10)
+    await cluster.run_for(55)
+    assert cluster.fewest_ready == 3
+    await cluster.until(lambda: cluster.count_ready() == 2, MINUTE)
 
     cluster.annotate(WEB, {REFUSE_PODS: None})
     await expect_gone(cluster, old)
@@ -330,7 +332,7 @@ async def count_fewest_reachable(cluster, is_done):
             counts.append(sum(pod.node_name not in outside for pod in ready))
         return is_done()
 
-    await cluster.until(record, 20 * MINUTE)
+    await cluster.until(record, 30 * MINUTE)
     return min(counts)
 
 
@@ -408,7 +410,7 @@ async def test_as_many_pods_stay_reachable_as_a_pdb_requires(cluster):
 
 @with_cluster(BESIDE_MODEL, STANDALONE)
 async def test_a_node_that_leaves_its_load_balancers_late_still_waits_for_them(cluster):
-    add_workload(cluster, 1, strategy=STOPS_FIRST)
+    add_workload(cluster, 1, strategy={"type": "Recreate"})
     [old] = await provision(cluster, 1, unmoor__loadBalancerWait="2m")
     drift(cluster)
     await count_fewest_reachable(cluster, lambda: not cluster.count_ready())

@@ -135,7 +135,7 @@ async def test_a_broken_workload_loses_one_pod_and_its_neighbor_none(cluster):
 
     assert not cluster.events("RolloutHalted")
     assert [sum(p.is_ready for p in cluster.pods(app)) for app in ("broken", "db")] == [2, 3]
-    assert any("below its floor already" in note for note in list_notes(cluster))
+    assert "below its floor already" in cluster.events("SurgeFailed")
 
 
 @with_cluster(BESIDE_MODEL)
@@ -189,9 +189,9 @@ async def test_a_leader_whose_standbys_are_never_ready_needs_its_annotation(clus
     await cluster.run_for(6 * MINUTE)
     change_image(cluster)
 
-    await cluster.run_for(20 * MINUTE)
-    assert not cluster.commands
-    assert f"{names.WORKLOAD_PROTECTION}=false" in cluster.events("BlocksNodeReplacement")
+    await cluster.run_for(25 * MINUTE)
+    assert cluster.fewest_ready == 1
+    assert f"{names.WORKLOAD_PROTECTION}=false" in cluster.events("SurgeFailed")
 
     cluster.annotate(kinds.DEPLOYMENTS.ref("web", "default"), {names.WORKLOAD_PROTECTION: "false"})
     await cluster.until(lambda: is_replaced(cluster) and cluster.count_ready() == 1, HOUR)
@@ -203,6 +203,7 @@ async def test_a_wait_is_forgotten_when_its_workload_recovers(cluster):
     cluster.deploy(replicas=3, cpu="100m")
     await start(cluster, 3, "one")
     break_new_pods(cluster, "web", CRASH_LOOP)
+    cluster.annotate(kinds.DEPLOYMENTS.ref("web", "default"), {names.SURGE: "false"})
     cluster.scale("web", 4)
     await cluster.run_for(2 * MINUTE)
     change_image(cluster)

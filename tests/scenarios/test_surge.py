@@ -29,6 +29,7 @@ from unmoor.analysis.diagnosis.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.app.uninstall.runner import Uninstaller
 from unmoor.drain.surges import surge_patches
+from unmoor.drain.surges.surge_failure import ADMISSION_GRACE_S
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
 from unmoor.runtime.middleware import ApiMiddleware
@@ -271,7 +272,7 @@ async def test_a_pod_that_cannot_be_created_ends_the_surge_with_that_cause(clust
     make_due(cluster)
 
     await cluster.until(lambda: list_released(cluster))
-    await expect_undone(cluster, timeout_s=TIMEOUT_S - 5)
+    await expect_undone(cluster, timeout_s=ADMISSION_GRACE_S + 10)
 
     (event,) = list_node_events(cluster, "SurgeFailed")
     assert "its replacement cannot be created" in event

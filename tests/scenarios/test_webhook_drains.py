@@ -13,6 +13,7 @@ from tests.support.sim.webhook_cluster import (
     with_webhook_cluster,
 )
 from unmoor.drain.clients import waits
+from unmoor.drain.facts.coming_room import REACTION_S
 from unmoor.model import kinds, names
 from unmoor.model.config import settings as config
 from unmoor.runtime.operator import RESCUE_MODE_KINDS
@@ -173,7 +174,7 @@ async def test_unmoor_undoes_the_failed_surge_of_a_client_that_gives_up(cluster)
     await cluster.until(cluster.list_marked)
 
     client.cancel()
-    await cluster.until(lambda: not cluster.list_marked(), SURGE_TIMEOUT_S + 30)
+    await cluster.until(lambda: not cluster.list_marked(), waits.SILENCE_S + 30)
     await cluster.run_for(5)
 
     assert [*map(name_of, cluster.pods())] == [old]
@@ -272,50 +273,25 @@ async def test_a_surge_is_ended_after_a_crash_although_its_client_is_gone(cluste
     assert cluster.fewest == {"web": 1}
 
 
-@with_webhook_cluster
-async def test_without_a_leader_evictions_are_refused_for_30_seconds(cluster):
-    """The standby can reach the Lease, but not its holder."""
-    await start_on_a(cluster)
-    del cluster.replicas["leader"]
-
-    assert await cluster.time(cluster.drain("a")) == pytest.approx(30, abs=1)
-
-    assert all("no leader" in refusal for refusal in cluster.refusals)
-
-
-@with_webhook_cluster
-async def test_the_loss_of_the_next_leader_gets_its_own_30_seconds(cluster):
-    await start_on_a(cluster)
-    del cluster.replicas["leader"]
-    cluster.cordon("a")
-    await cluster.run_for(1)
-    [pod] = cluster.pods()
-    assert not await cluster.evict(pod)
-    lease = kinds.LEASES.ref(names.CONTROLLER_LEASE, config.NAMESPACE)
-    cluster.server.patch(lease, {"spec": {"leaseTransitions": 1}})
-    await cluster.run_for(60)
-
-    assert await cluster.time(cluster.drain("a")) == pytest.approx(30, abs=1)
-
-
 # The new pod has no room, or fails.
 
 
 @with_webhook_cluster
 async def test_without_room_a_drain_ends_after_four_minutes_despite_a_restart(cluster):
-    cluster.add_nodes("a")
-    cluster.deploy()
+    """One of two replicas is no majority, so the wait is not cut short."""
+    cluster.add_nodes("a", "b", pods=1)
+    cluster.deploy(replicas=2)
     cluster.create(fixtures.pdb("web", "default", "web", maxUnavailable=1))
     await cluster.start()
-    await cluster.settle(1)
+    await cluster.settle(2)
     client = cluster.drain("a")
     await cluster.run_for(CORDON_WAIT_S / 2)
     await cluster.replicas.pop("leader").stop()
-    assert cluster.fewest == {"web": 1}
+    assert cluster.fewest == {"web": 2}
 
     assert await cluster.time(client) == pytest.approx(CORDON_WAIT_S / 2, abs=2 * RETRY_S)
 
-    assert len(cluster.pods()) == 1
+    assert len(cluster.pods()) == 2
     assert not cluster.list_marked()
     assert "its wait has ended" in cluster.events("EvictionNotHeld")[0]
 
@@ -331,7 +307,7 @@ async def test_without_room_for_an_extra_pod_replicas_move_one_at_a_time(cluster
     await cluster.settle(3)
 
     for node in "abc":
-        assert await cluster.time(cluster.drain(node)) < CORDON_WAIT_S + ONE_MOVE_S
+        assert await cluster.time(cluster.drain(node)) <= START_S + REACTION_S + RETRY_S
         cluster.cordon(node, is_cordoned=False)
 
     assert cluster.fewest == {"web": 2}
@@ -540,7 +516,7 @@ async def test_an_eviction_that_a_pdb_keeps_refusing_leaves_the_spare_pod_to_oth
     assert cluster.fewest == {"web": 2}
 
 
-# Dry runs, VPA and the descheduler.
+# Dry runs.
 
 
 @pytest.mark.parametrize("identity", ["leader", "standby"])
@@ -549,10 +525,8 @@ async def test_an_eviction_that_a_pdb_keeps_refusing_leaves_the_spare_pod_to_oth
     [
         {"dryRun": True},
         {"eviction": {"deleteOptions": {"dryRun": ["All"]}}},
-        {"user": "system:serviceaccount:kube-system:vpa-updater"},
-        {"eviction": {"metadata": {"annotations": {"requested-by": "sigs.k8s.io/descheduler"}}}},
     ],
-    ids=["dry-run", "kubectl-dry-run", "vpa", "descheduler"],
+    ids=["dry-run", "kubectl-dry-run"],
 )
 @with_webhook_cluster
 async def test_a_request_that_is_not_part_of_a_drain_changes_nothing(

@@ -238,6 +238,7 @@ async def test_a_full_quota_does_not_prolong_the_outage_of_a_single_replica(clus
 
 @with_webhook_cluster
 async def test_a_pod_without_room_that_stops_slowly_is_gone_within_15_minutes(cluster):
+    cluster.allow_pending()
     cluster.add_nodes("a")
     annotations = {"sim.unmoor.dev/stop-seconds": "330"}
     pod = fixtures.pod_template("web", annotations, terminationGracePeriodSeconds=330)
@@ -245,7 +246,7 @@ async def test_a_pod_without_room_that_stops_slowly_is_gone_within_15_minutes(cl
     await cluster.start("leader")
     await cluster.settle(1)
 
-    assert not await drain_for(cluster, CORDON_WAIT_S + 300)
+    assert not await drain_for(cluster, 45 + 300)
     assert await drain_for(cluster, 60)
 
 

@@ -168,6 +168,7 @@ async def test_a_drain_that_is_given_up_has_prevented_nothing(cluster):
 
 @with_webhook_cluster
 async def test_the_downtime_rises_during_an_outage(cluster):
+    cluster.allow_pending()
     moves = await start_on_a(cluster, has_room=False)
     await cluster.time(cluster.drain("a"))
     before_s = sum(sample.value for sample in list_samples(cluster, DOWNTIME))

@@ -162,7 +162,9 @@ async def test_relaxing_the_pdb_ends_the_drain(cluster):
 
 @with_webhook_cluster
 async def test_alerts_precede_and_follow_an_eviction_without_room(cluster):
-    await start_on_a(cluster, has_room=False)
+    cluster.add_nodes("b", pods=1)
+    await start_on_a(cluster, 2, has_room=False)
+    assert len(cluster.pods(on="b")) == 1
     client = cluster.drain("a")
     await cluster.run_for(100)
     await read_remedy(cluster, "is unschedulable")

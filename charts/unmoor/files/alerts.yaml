@@ -281,8 +281,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The API server cannot reach the eviction webhook, so it admits every eviction.
+          summary: The API server cannot reach the eviction webhook, so it admits every eviction. Run `unmoor status`.
           runbook: docs/operate/monitoring.md#unmoorwebhookunreachable
+      - alert: UnmoorWebhookWithoutLeader
+        # A change of leader causes such refusals for a few seconds.
+        expr: >-
+          sum by (cluster, job, namespace, node_name) (increase(unmoor_webhook_refusals_without_leader_total{job="unmoor"}[2m])) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: The drain of node {{ $labels.node_name }} waits because unmoor has no leader. Run `unmoor status`.
+          runbook: docs/operate/monitoring.md#unmoorwebhookwithoutleader
       - alert: UnmoorWebhookHoldsDrain
         expr: >-
           max by (cluster, job, namespace, node_name) (
@@ -291,7 +301,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The drain of node {{ $labels.node_name }} has made no progress for ten minutes.
+          summary: The drain of node {{ $labels.node_name }} has made no progress for ten minutes. Run `unmoor status`.
           runbook: docs/operate/monitoring.md#unmoorwebhookholdsdrain
       - alert: UnmoorPatienceEnding
         # The gauge leaves only two minutes under a cordon, so the alert does not wait.
@@ -302,13 +312,17 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The drain of node {{ $labels.node_name }} may soon take a workload below its floor.
+          summary: The drain of node {{ $labels.node_name }} may soon take a workload below its floor. Run `unmoor status`.
           runbook: docs/operate/monitoring.md#unmoorpatienceending
       - alert: UnmoorWorkloadBelowFloor
+        # A workload's series begins with its first loss, which `increase` alone would miss.
         expr: >-
-          sum by (cluster, job, namespace) (increase(unmoor_evictions_below_floor_total{job="unmoor"}[10m])) > 0
+          max by (cluster, job, namespace, workload) (
+            increase(unmoor_workload_evictions_below_floor_total{job="unmoor"}[10m]) > 0 or
+            (unmoor_workload_evictions_below_floor_total{job="unmoor"} unless unmoor_workload_evictions_below_floor_total{job="unmoor"} offset 10m)
+          )
         labels:
           severity: warning
         annotations:
-          summary: A drain has taken a workload below its floor.
+          summary: A drain has taken {{ $labels.workload }} below its floor. Run `unmoor status`.
           runbook: docs/operate/monitoring.md#unmoorworkloadbelowfloor

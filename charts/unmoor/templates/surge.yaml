@@ -66,7 +66,7 @@ spec:
         object.spec == oldObject.spec &&
         object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
         object.metadata.?generateName.orValue('') == oldObject.metadata.?generateName.orValue('')
-    {{- range $field, $keys := dict "Labels" "['pod-template-hash', 'unmoor.dev/surging']" "Annotations" "['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'unmoor.dev/surge-kept-out', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict']" }}
+    {{- range $field, $keys := dict "Labels" "['pod-template-hash', 'unmoor.dev/surging']" "Annotations" "['unmoor.dev/surge-hash', 'unmoor.dev/surge-since', 'unmoor.dev/surge-replicas', 'unmoor.dev/surge-deletion-cost', 'unmoor.dev/surge-safe-to-evict', 'unmoor.dev/surge-target', 'unmoor.dev/surge-for-autoscaler', 'unmoor.dev/surge-kept-out', 'controller.kubernetes.io/pod-deletion-cost', 'cluster-autoscaler.kubernetes.io/safe-to-evict', 'security.openshift.io/validated-scc-subject-type']" }}
     - message: "unmoor may change only the {{ lower $field }} {{ $keys }}"
       expression: >-
         variables.new{{ $field }}.all(key, key in {{ $keys }} ||

@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 from unmoor.app.moves import report_move
 from unmoor.drain.surges import surge, surge_undo
 from unmoor.drain.surges.surge_patches import unmark_surplus, unmark_target
-from unmoor.drain.surges.surge_rejections import is_denial
 from unmoor.drain.surges.surge_undo import UndoAction
 from unmoor.drain.surges.undo_steps import build_effect
 from unmoor.model import kinds, names
@@ -146,7 +145,7 @@ class SurgeUndoer:
                     return None
                 cause = f"{planned.cause}, and its eviction is refused: {error.message}"
                 return UndoResult(key, UndoAction.KEEP, cause)
-            if not is_denial(problem):
+            if not problem.is_denial:
                 raise
             self._denials[QueryKind.WRITE, planned.pod.uid] = Observation(moment, problem=problem)
             return None

@@ -5,15 +5,16 @@ ReplicaSet create a pod. ``undo_steps`` handles a surge that no drain continues.
 """
 
 from collections import deque
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable
 
 from msgspec.structs import replace
 
 from unmoor.drain import decision
 from unmoor.drain.clients import client_waits, stored_waits
 from unmoor.drain.context import MoveContext
+from unmoor.drain.evictions import floor_losses
 from unmoor.drain.evictions.eviction import Memory
-from unmoor.drain.facts import last_replica, patience
+from unmoor.drain.facts import coming_room, last_replica, patience
 from unmoor.drain.facts.pod_facts import NOTHING_GIVEN, GivenFacts
 from unmoor.drain.pdbs import pdb_bypass, pdb_turns
 from unmoor.drain.pdbs.pdb_checks import is_eviction_blocked
@@ -57,7 +58,7 @@ def move_pods(
     """
     queue = deque(sorted(due, key=lambda entry: _get_move_order(ctx, *entry)))
     queue += ((pod, NOTHING_GIVEN) for pod in ctx.retried_surges if pod.uid in allowed)
-    moves: dict[str, PodMove] = {}
+    moves: dict[str, tuple[Pod, PodMove]] = {}
     marks: dict[str, Patch] = {}
     step = Step[Memory]()
     while queue:
@@ -69,7 +70,7 @@ def move_pods(
             ctx.deleting.append(pod)
         if move.row in {Row.OVERDUE, Row.POSTPONED}:
             continue
-        moves[pod.uid] = move
+        moves[pod.uid] = pod, move
         if ctx.drain.is_manual:
             waits = {**ctx.drain.waits, **client_waits.record(ctx, pod, move)}
             ctx.drain = ctx.drain._replace(waits=waits)
@@ -83,8 +84,9 @@ def move_pods(
     if ctx.drain.is_manual:
         memory = replace(memory, waits=ctx.drain.waits)
         patch = stored_waits.store(ctx.drain.node, memory.waits)
-        step = join(step, Step(effects=(patch,) if patch else ()))
-    return join(step, _count_waits(ctx, moves, memory))
+        queries = coming_room.list_queries(ctx, (pod for pod, _ in moves.values()))
+        step = join(step, Step(effects=(patch, *queries) if patch else queries))
+    return join(step, _count_waits(ctx, moves.values(), memory))
 
 
 def _add_pdb_turn(ctx: MoveContext, pod: Pod, given: GivenFacts) -> GivenFacts:
@@ -106,6 +108,8 @@ def _carry_out(
         return undo(ctx.view, ctx.drain.node, pod, ctx.moment)
     if move.action is MoveAction.EVICT:
         ctx.evicting.append(pod)
+    elif move.row is Row.DELAYED and surge_eligibility.is_denied_default(ctx.view, pod):
+        return Step(effects=surge_patches.list_due_dry_runs(ctx.view, pod, ctx.moment) or ())
     elif misplaced := second_surge.find_unmarked(ctx.view, pod, ctx.moment):
         marks[misplaced.pod.uid] = surge_patches.mark_target(misplaced)
     return Step()
@@ -138,16 +142,18 @@ def _release(ctx: MoveContext, method: Method, pod: Pod) -> Step[Memory]:
     return Step(effects=(surge_patches.release(view, pod, deployment, method, ctx.moment),))
 
 
-def _count_waits(ctx: MoveContext, moves: Mapping[str, PodMove], memory: Memory) -> Step[Memory]:
-    """Count each wait once. ``moves`` is by pod UID."""
+def _count_waits(
+    ctx: MoveContext, moves: Iterable[tuple[Pod, PodMove]], memory: Memory
+) -> Step[Memory]:
+    """Count each wait once."""
     reported = set(memory.reported_waits)
     metrics = []
-    for uid, move in moves.items():
+    for pod, move in moves:
         samples = [_METRICS[move.reason]] if move.reason in _METRICS else []
         if move.is_below_floor and not ctx.drain.is_external:  # The webhook counts its answers.
-            samples.append(MetricSample("evictions_below_floor_total"))
-        if samples and move.reason and (uid, move.reason) not in reported:
-            reported.add((uid, move.reason))
+            samples += floor_losses.count(ctx.view, pod)
+        if samples and move.reason and (pod.uid, move.reason) not in reported:
+            reported.add((pod.uid, move.reason))
             metrics += samples
     memory = replace(memory, reported_waits=frozenset(reported))
     return Step(memory=memory, metrics=tuple(metrics))
@@ -181,6 +187,8 @@ def _report(ctx: MoveContext, method: Method, pod: Pod, move: PodMove) -> Verdic
     evidence: dict[str, str | int | float | bool] = {"pod": "/".join(pod.key)}
     if move.reason in {Reason.SURGING, Reason.PDB_BLOCKED}:
         event = ("Surged" if is_evicted else "Surging") if pod.is_released else ""
+    elif move.reason in {Reason.EVICTION_HELD, Reason.EVICTION_NOT_HELD}:
+        event = floor_losses.EVENT if is_evicted else "EvictionHeld"
     else:
         event = "ReadyReplicaTimeout" if is_evicted else "AwaitingReadyReplica"
         owner = last_replica.get_protected_workload(ctx.view, pod)

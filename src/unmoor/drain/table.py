@@ -25,6 +25,7 @@ class Row(StrEnum):
     SURGE_UNDONE = "SurgeUndone"
     DELAYED = "Delayed"
     SURGE = "Surge"
+    LEAVES_LAST = "LeavesLast"
     SPARE = "Spare"
     PINNED = "Pinned"
     NO_ROOM = "NoRoom"
@@ -70,12 +71,14 @@ def decide(facts: PodFacts) -> Ruling:
         return Ruling(Row.DELAYED, MoveAction.WAIT)
     if _can_surge(facts):
         return Ruling(Row.SURGE, MoveAction.SURGE)
+    if _leaves_last(facts) and find_earlier_pod(facts):
+        return Ruling(Row.LEAVES_LAST, MoveAction.WAIT)
     if can_be_spared(facts):
         return _evict(Row.SPARE, facts)
     # The next three rows may take a workload below its floor.
-    if _may_await_node(facts) and facts.is_pinned:
+    if _may_await_node(facts) and facts.is_pinned and _is_stuck(facts):
         return _evict(Row.PINNED, facts)
-    if _may_await_node(facts) and facts.has_patience_ended and _lacks_only_room(facts):
+    if _may_await_node(facts) and _lacks_only_room(facts) and _has_waited_for_room(facts):
         return _evict(Row.NO_ROOM, facts)
     if has_wait_expired(facts) and _may_be_in_the_way(facts):
         return _evict(Row.IN_THE_WAY, facts)
@@ -115,6 +118,8 @@ def _is_delayed(facts: PodFacts) -> bool:
         or facts.awaits_update_step
         or facts.awaits_other_surges
         or facts.awaits_quota
+        or facts.awaits_turn_to_go_down
+        or facts.surge_awaits_admission
         or facts.awaits_released_siblings
     )
 
@@ -125,7 +130,9 @@ def _is_surge_delayed(facts: PodFacts) -> bool:
         or facts.surge_awaits_halt
         or facts.surge_awaits_rollout
         or facts.surge_awaits_pdb
+        or facts.surge_awaits_quota
         or facts.surge_awaits_spread_mark
+        or facts.surge_awaits_scale_up
     )
 
 
@@ -133,17 +140,46 @@ def would_not_come_back(facts: PodFacts) -> bool:
     """Return whether its successor is expected to fail. It then stays even above the floor."""
     if facts.surge_has_failed or facts.given.earlier_failure or facts.would_leave_shared_volume:
         return True
-    return facts.successor_would_fail and not facts.surge_tries_successor
+    return facts.successor_would_fail and not _tries_successor(facts)
+
+
+def _tries_successor(facts: PodFacts) -> bool:
+    """The pod keeps running, so other pods' failures only keep consolidation from its node."""
+    if facts.is_for_saving and not facts.has_drain_begun:
+        return False
+    return facts.should_surge or facts.may_surge_instead
 
 
 def _can_surge(facts: PodFacts) -> bool:
     if facts.is_released or would_not_come_back(facts):
         return False
-    return not facts.surge_awaits_other_drain if facts.should_surge else facts.may_surge_for_speed
+    return not facts.surge_awaits_other_drain if facts.should_surge else facts.may_surge_instead
+
+
+def _leaves_last(facts: PodFacts) -> bool:
+    """Return whether its workload is below its floor from its eviction until the node returns."""
+    if not (facts.node_may_return and facts.has_drain_begun):
+        return False
+    if facts.is_pinned:
+        return facts.is_last_pod or not facts.floor_holds
+    return facts.allows_pending and facts.is_single_replica and facts.successor_lacks_room
+
+
+def find_earlier_pod(facts: PodFacts) -> PodFacts | None:
+    """Return a pod of the node that is being refused, and must go before one that leaves last."""
+    for other in facts.refused_neighbours:
+        if other.is_held_by_pdb:
+            return other
+        if other.is_pinned or _leaves_last(other):
+            continue
+        waits_for_pod = facts.pod in other.awaited_surges or other.awaits_quota
+        if not waits_for_pod and decide(other).action is not MoveAction.EVICT:
+            return other
+    return None
 
 
 def can_be_spared(facts: PodFacts) -> bool:
-    if would_not_come_back(facts):
+    if would_not_come_back(facts) or facts.successor_would_fail:
         return False
     if facts.should_surge:
         return facts.is_released and (facts.is_replaced or facts.is_spare_during_surge)
@@ -160,13 +196,21 @@ def _is_stuck(facts: PodFacts) -> bool:
 
 def _may_await_node(facts: PodFacts) -> bool:
     """Return whether the workload can be one pod short until the drained node returns."""
-    return facts.node_may_return and _is_stuck(facts) and facts.are_other_pods_available
+    return facts.node_may_return and facts.are_other_pods_available and not facts.is_held_by_pdb
 
 
 def _lacks_only_room(facts: PodFacts) -> bool:
     if facts.successor_cannot_start or not facts.successor_lacks_room:
         return False
-    return facts.is_single_replica or not (facts.is_last_pod or facts.costs_majority)
+    if facts.is_single_replica:
+        return facts.allows_pending
+    return not (facts.is_last_pod or facts.costs_majority)
+
+
+def _has_waited_for_room(facts: PodFacts) -> bool:
+    may_go_early = facts.keeps_most_pods or facts.is_single_replica
+    is_early = may_go_early and facts.is_room_ruled_out and not facts.may_halt_rollout
+    return is_early or (facts.has_patience_ended and _is_stuck(facts))
 
 
 def has_wait_expired(facts: PodFacts) -> bool:
@@ -177,14 +221,18 @@ def _may_be_in_the_way(facts: PodFacts) -> bool:
     """Return whether the pod, as the holder of a lock, may be all that keeps a new one unready."""
     if facts.is_new_node_in_doubt and not facts.given.may_be_canary:
         return False
-    cannot_start = facts.successor_cannot_start or facts.successor_is_not_created
-    return not (cannot_start or facts.is_below_floor_already or is_outage_unaccepted(facts))
+    if facts.successor_cannot_start or facts.successor_is_not_created:
+        return False
+    if facts.partner_lacks_room or facts.has_invalid_annotation:
+        return False
+    return not (facts.is_below_floor_already or is_outage_unaccepted(facts))
 
 
 def is_outage_unaccepted(facts: PodFacts) -> bool:
     """Return whether the workload would have an outage that its owner has not accepted."""
     if facts.is_single_replica:
-        return not (facts.is_best_effort or facts.has_no_floor)
+        may_hold_lock = facts.update_may_take_it_down and facts.successor_runs_unready
+        return not (facts.is_best_effort or facts.has_no_floor or may_hold_lock)
     return facts.is_last_pod or facts.costs_majority
 
 

@@ -9,11 +9,16 @@ from unmoor.drain.evictions.eviction import Memory
 from unmoor.drain.surges import (
     undo_steps,
 )
-from unmoor.drain.webhook import external_drain, refused_pods
+from unmoor.drain.webhook import refused_pods
+from unmoor.model import names
 from unmoor.model.core.node import Node
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 from unmoor.policy import drains
+from unmoor.steps.effects import Publish
 from unmoor.steps.step import Step, join
 
 
@@ -35,8 +40,22 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 def _store_wait(view: View, node: Node) -> Step[Memory] | None:
     """Return None if the node's record is up to date."""
     if drainers.find_drainer(view, node) is not None:
-        patch = stored_waits.store(node, external_drain.get_waits(view, node))
+        patch = stored_waits.store(node, drainers.get_waits(view, node))
     else:
         # ``unmoor drain`` records its waits even on a node that has opted out of the webhook.
         patch = None if node.is_cordoned else stored_waits.clear(node)
-    return Step(effects=(patch,)) if patch else None
+    if patch is None:
+        return None
+    denial = drainers.find_write_denial(view, node)
+    return Step(effects=(patch, _report_denial(node, denial)) if denial else (patch,))
+
+
+def _report_denial(node: Node, denial: Problem) -> Publish:
+    message = (
+        f"the waits of this drain cannot be stored on the node ({truncate_text(denial.message)}), "
+        "so `unmoor status` does not show them; the events EvictionHeld of its pods say why they "
+        f"wait, and the label {names.WEBHOOK}={names.FALSE} on their namespace lets them go"
+    )
+    return Publish(
+        regarding=object_ref(node), reason="WaitNotStored", message=message, is_warning=True
+    )

@@ -35,6 +35,7 @@ EXCLUDE_FROM_LOAD_BALANCERS_VALUE = "karpenter"
 MIRROR_POD = "kubernetes.io/config.mirror"
 DO_NOT_CONSOLIDATE = "karpenter.sh/do-not-consolidate"
 COSCHEDULING_GROUP = "scheduling.x-k8s.io/pod-group"
+APPLICATION_LABELS = ("app.kubernetes.io/name", "app.kubernetes.io/instance")
 GANG_LABELS = (
     "leaderworkerset.sigs.k8s.io/group-key",
     "jobset.sigs.k8s.io/jobset-name",

@@ -92,8 +92,8 @@ class LeaderElector:
         """Where the other replicas reach this one's webhook. It is published with the Lease."""
         self.holder_address = ""
         """That of another replica, if it held the Lease when that was last read."""
-        self.transitions = 0
-        """How often the Lease had changed its holder when it was last read."""
+        self.sees_other_leader = False
+        """Whether the last attempt found the Lease renewed in time by another replica."""
         self.is_forbidden = False
         """Whether the last attempt failed for lack of a permission."""
 
@@ -121,6 +121,7 @@ class LeaderElector:
                     self._renewed_at = started_at if await self._try_lead() else None
                 self.is_forbidden = False
             except (PortError, TimeoutError) as error:
+                self.sees_other_leader = False
                 self.is_forbidden = isinstance(error, ApiError) and error.code == _FORBIDDEN
                 # A held Lease stays valid until its renew deadline.
                 on_problem(self._describe_error(error))
@@ -214,7 +215,6 @@ class LeaderElector:
         is_other = holder not in {"", self._identity}
         published = lease["metadata"].get("annotations") or {}
         self.holder_address = published.get(names.WEBHOOK_ADDRESS, "") if is_other else ""
-        self.transitions = int(spec.get("leaseTransitions") or 0)
         if holder == self._identity:
             # A conflict here raises but does not end leadership, because it may only mean that
             # someone edited the Lease's labels.
@@ -227,12 +227,15 @@ class LeaderElector:
         version = str(lease["metadata"]["resourceVersion"])
         self._has_other_holder = bool(holder)
         duration_s = float(spec.get("leaseDurationSeconds") or self._times.duration_s)
-        if holder and not self._is_expired(namespace, version, duration_s):
+        self.sees_other_leader = bool(holder) and not self._is_expired(
+            namespace, version, duration_s
+        )
+        if self.sees_other_leader:
             return False
         self.inherit_counts(published.get(names.WEBHOOK_COUNTS, ""))
         acquisition = {
             "acquireTime": rfc3339_micro(self._clock.now().wall),
-            "leaseTransitions": min(self.transitions + 1, MAX_TRANSITIONS),
+            "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, MAX_TRANSITIONS),
         }
         return await self._try_write(lambda: self._write(lease, acquisition))
 

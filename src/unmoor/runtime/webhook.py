@@ -12,9 +12,9 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any
 
-from unmoor.drain.clients import drainers
+from unmoor.drain.clients import client_waits, drainers
 from unmoor.drain.webhook import answer, downtime, external_drain, reports
 from unmoor.drain.webhook.answer import Answer, Result
 from unmoor.model import kinds, names
@@ -34,32 +34,16 @@ from unmoor.steps.step import Step
 
 NAME = "webhook-answers"
 """Logs and metrics list the answers under this controller."""
-MAX_LEADERLESS_S = 30.0
-OUTAGE_TTL_S = 300.0
-"""Two failures to reach the leader that are this far apart belong to different outages."""
 READ_TIMEOUT_S = 0.5
 FORWARD_TIMEOUT_S = 3.0
 NOTIFY_TIMEOUT_S = 0.5
 LEADERLESS = (
-    "unmoor has no leader that can count evictions; keep retrying, since they are admitted within "
-    f"{MAX_LEADERLESS_S:.0f}s"
+    "unmoor has no leader that can count evictions, so it cannot tell whether the workload can "
+    "spare this pod; keep retrying, check its Lease with `unmoor status`, or "
 )
 
 Forward = Callable[[str, bytes], Awaitable[bytes]]
 """Sends a review to the replica at an address, and returns the response. Raises Unreachable."""
-
-
-class _Outage(NamedTuple):
-    """The first and the latest failure to reach a leader (monotonic), and the Lease's count."""
-
-    first_at: float
-    last_at: float
-    transitions: int
-
-    def includes(self, failed_at: float, transitions: int) -> bool:
-        """A new leader ends an outage, unless the failures go on, which must not prolong it."""
-        max_gap_s = OUTAGE_TTL_S if transitions == self.transitions else MAX_LEADERLESS_S
-        return failed_at < self.last_at + max_gap_s
 
 
 class EvictionWebhook:
@@ -69,8 +53,7 @@ class EvictionWebhook:
         self.forward: Forward | None = None
         self._api, self._loop, self._leader = api, loop, leader
         self._store, self._clock = loop.store, loop.clock
-        self._outage: _Outage | None = None
-        self._departures = DepartureTracker(loop, self._record)
+        self._departures = DepartureTracker(loop, leader, self._record)
         self._store.subscribe(self._forget_ended)
         if leader is not None:
             store, now = self._store, self._clock.now
@@ -96,11 +79,9 @@ class EvictionWebhook:
             await self._notify_leader(request, body)
             return encode_response(request)
         try:
-            response = await self._forward_to_leader(body)
+            return await self._forward_to_leader(body)
         except Unreachable, TimeoutError:
             return self._answer_without_leader(request)
-        self._outage = None
-        return response
 
     async def review_as_leader(self, body: bytes) -> bytes:
         """Answer a review that another replica has passed on. It is never passed on again."""
@@ -113,7 +94,6 @@ class EvictionWebhook:
         return self._loop.is_running and self._loop.may_act()
 
     async def _decide(self, request: EvictionRequest) -> bytes:
-        self._outage = None
         if _is_check(request):
             return encode_response(request, names.WEBHOOK_CHECK_REPLY)
         if (drained := await self._find_drained(request)) is None:
@@ -132,7 +112,7 @@ class EvictionWebhook:
         except Exception:  # noqa: BLE001  # a bug; it is recorded, and must not block a drain
             self._record(Step(), moment, crash=traceback.format_exc())
             return encode_response(request)
-        step = reports.report(pod, decided)
+        step = reports.report(self._store, pod, decided)
         await self._loop.interpreter.execute(step.effects)
         self._record(step, moment)
         return encode_response(request, decided.message if decided.result is Result.HELD else "")
@@ -211,21 +191,20 @@ class EvictionWebhook:
             return await self.forward(address, body)
 
     def _answer_without_leader(self, request: EvictionRequest) -> bytes:
-        moment, earlier = self._clock.now(), self._outage
+        """Refuse what needs a count, as the API server does while a PDB's status is stale."""
+        store, moment = self._store, self._clock.now()
         if (drained := self._get_drained(request)) is None:
             return encode_response(request)
         node, pod = drained
-        ctx = drains.build_client_context(self._store, node, moment, request.username)
-        if answer.has_given_way(ctx, pod):
+        ctx = drains.build_client_context(store, node, moment, request.username)
+        if store.identity.is_observing or not answer.needs_count(ctx, pod):
+            self._record(Step(metrics=(reports.count("admitted-without-leader"),)), moment)
             return encode_response(request)
-        first_at, transitions = moment.mono, self._leader.transitions if self._leader else 0
-        if earlier and earlier.includes(moment.mono, transitions):
-            first_at = earlier.first_at
-        self._outage = _Outage(first_at, moment.mono, transitions)
-        is_over = moment.mono >= first_at + MAX_LEADERLESS_S or self._store.identity.is_observing
-        result = "admitted-without-leader" if is_over else "held-without-leader"
-        self._record(Step(metrics=(reports.count(result),)), moment)
-        return encode_response(request, "" if is_over else LEADERLESS)
+        if drainers.has_notice(store, node):  # Its end may count from the first refusal.
+            waits = {**ctx.drain.waits, **client_waits.record_refusal(ctx, pod)}
+            store.record(QueryKind.EXTERNAL_DRAIN, node.name, Observation(moment, waits))
+        self._record(reports.count_without_leader(node), moment)
+        return encode_response(request, LEADERLESS + drainers.describe_opt_out(store, node, pod))
 
     def _record(self, step: Step[None], moment: Moment, crash: str = "") -> None:
         self._loop.record(

@@ -9,7 +9,7 @@ from typing import Any
 
 from unmoor.drain.clients import drainers
 from unmoor.drain.surges import surge
-from unmoor.drain.webhook import departures, prevented
+from unmoor.drain.webhook import departures, prevented, unchecked_evictions
 from unmoor.drain.webhook.answer import Answer, Result
 from unmoor.drain.webhook.departures import EvictionAttempts
 from unmoor.drain.webhook.prevented import PreventedOutage
@@ -19,6 +19,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.policy import drains
+from unmoor.runtime.leader_election import LeaderElector
 from unmoor.runtime.reconcile.loop import ReconcileLoop
 from unmoor.steps.step import Step
 
@@ -26,8 +27,13 @@ from unmoor.steps.step import Step
 class DepartureTracker:
     """``report`` receives the steps that have the metrics."""
 
-    def __init__(self, loop: ReconcileLoop, report: Callable[[Step[None], Moment], None]) -> None:
-        self._loop, self._store, self._report = loop, loop.store, report
+    def __init__(
+        self,
+        loop: ReconcileLoop,
+        leader: LeaderElector | None,
+        report: Callable[[Step[None], Moment], None],
+    ) -> None:
+        self._loop, self._store, self._leader, self._report = loop, loop.store, leader, report
         self._attempts: dict[str, EvictionAttempts] = {}
         self._outages: dict[str, dict[str, PreventedOutage]] = {}
         """By the names of the node and of the workload."""
@@ -53,10 +59,24 @@ class DepartureTracker:
             return
         if kind == kinds.PODS.kind and departures.has_left(old, new):
             latest = new if new is not None and new.uid == old.uid else old
+            if latest.has_eviction_condition:
+                self._report_if_unchecked(old)
             self._record_move(old, is_evicted=latest.has_eviction_condition)
             self._count_outage(old)
         elif kind == kinds.NODES.kind and old.name in self._outages and self._has_ended(new):
             del self._outages[old.name]
+
+    def _report_if_unchecked(self, pod: Pod) -> None:
+        """While no replica leads, each of them reports, since none knows of the others."""
+        attempts, now = self._attempts.get(pod.uid), self._loop.clock.now()
+        if attempts and attempts.was_admitted_by_table(now):
+            return
+        if self._leader and self._leader.sees_other_leader:
+            return
+        step = unchecked_evictions.report(self._store, pod)
+        if step.verdicts:
+            self._loop.interpreter.publish(step.effects)
+            self._report(step, now)
 
     def _record_move(self, pod: Pod, *, is_evicted: bool) -> None:
         store, now = self._store, self._loop.clock.now()

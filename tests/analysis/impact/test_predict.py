@@ -111,7 +111,7 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
     row("a surge was abandoned", ("0 down", "1"), ABANDONED_SURGE, nodes="ab"),
     row(
         "the next drain has no room",
-        ("0 down pending", "0 down pending"),
+        ("0 down pending", "1 blocked"),
         STARTING_SURGE,
         host("a", is_cordoned=True),
         nodes="ab",
@@ -120,7 +120,14 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
         "it is never available", ("0 down", "1 blocked"), web("a", minReadySeconds=2**30), SLOW_SET
     ),
     row("a pinned pod", ("0 down pending", "0 down pending"), members("aa", PINNED)),
-    row("no room", ("0 down pending", "0 down pending"), web("a"), NO_ROOM),
+    row("no room", ("0 down pending", "1 blocked"), web("a"), NO_ROOM),
+    row(
+        "no room, and that is accepted",
+        ("0 down pending",) * 2,
+        web("a"),
+        NO_ROOM,
+        settings={"unmoor.allowPending": "true"},
+    ),
     row(
         "no room with an endless patience",
         ("0 down pending", "1 blocked"),
@@ -139,10 +146,12 @@ OPTED_OUT_NODE = host("a", annotations={names.WEBHOOK: "false"})
     ),
     row("a node is added", ("0 down", "1"), web("a"), NO_ROOM, adds_nodes=True),
     row("a pool launches a node", ("0 down", "1"), web("a"), IN_POOL, node_pool()),
-    row("a pool at its limit", ("0 down pending", "0 down pending"), web("a"), IN_POOL, FULL_POOL),
+    row("a pool at its limit", ("0 down pending", "1 blocked"), web("a"), IN_POOL, FULL_POOL),
     row("pods pile up on the second node", ("0 down", "2"), web("ab"), nodes="ab"),
     row("a node returns", ("0 down", "1"), web("a"), nodes="ab"),
-    row("no node returns", ("0 down pending",) * 2, web("a"), nodes="ab", nodes_return=False),
+    row(
+        "no node returns", ("0 down pending", "1 blocked"), web("a"), nodes="ab", nodes_return=False
+    ),
     row("the workload opts out", ("0 down", "0 down"), deployment(), replica(annotations=OPT_OUT)),
     row("the namespace opts out", ("0 down", "0 down"), web("a"), LEFT_OUT),
     row("the node opts out", ("0 down", "0 down"), web("a"), OPTED_OUT_NODE),

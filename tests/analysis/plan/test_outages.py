@@ -145,7 +145,7 @@ def test_plans_and_estimates_allow_for_the_waits(workloads, usual_s, longest_s):
 
     pairs = zip(measure(), measure(settings(lastReplicaWait="off", surge="annotated")), strict=True)
 
-    assert [own - at_once for own, at_once in pairs] == [longest_s, usual_s, longest_s]
+    assert [own - at_once for own, at_once in pairs] == [longest_s, usual_s, usual_s]
 
 
 def etcd_pdb(allowed):

@@ -40,7 +40,7 @@ def find_unknown(query, legend=""):
     grouping = r"\b(?:by|on) \(([^)]*)\)|, (\w+)\)$"
     grouped = set(re.findall(r"\w+", " ".join(map("".join, re.findall(grouping, query)))))
     rest = re.sub(rf'{grouping}|"[^"]*"|\[[^]]*]', "", query)
-    selectors = re.findall(r"\b(?!(?:and|or|unless)\b)([a-z]\w*)\b(?! *\()(\{[^}]*})?", rest)
+    selectors = re.findall(r"\b(?!(?:and|or|unless|offset)\b)([a-z]\w*)\b(?! *\()(\{[^}]*})?", rest)
     unknown = grouped - exported.get(selectors[0][0], set())
     for name, matchers in selectors:
         unknown |= (

@@ -1,17 +1,13 @@
 """The drainer, the patience and the hard end of Karpenter's reboots and ending reservations."""
 
 import msgspec
-import pytest
 
 from tests.support.builders import at, condition, node_claim
-from tests.support.policy.tables import ago, build_view, deployment, edit, host, replica, row, table
-from tests.support.sim.webhook_cluster import build_review
+from tests.support.policy.tables import ago, build_view, edit, host, row, table
 from unmoor.drain.clients import drainers
 from unmoor.drain.clients.drainers import Drainer, Limits, Patience
-from unmoor.drain.webhook import answer
 from unmoor.model import names
 from unmoor.model.cluster import Event, ObjectReference
-from unmoor.model.core.admission_review import decode_request
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.moment import HOUR, MINUTE, rfc3339
@@ -92,17 +88,3 @@ def test_drainer_and_limits(objects, options, expected):
     view = build_view(objects, options)
     node = view.node("a")
     assert (drainers.find_drainer(view, node), drainers.get_limits(view, node, at(0))) == expected
-
-
-@pytest.mark.parametrize(
-    ("account", "is_exempt"),
-    [
-        ("vpa-updater", True),
-        ("RELEASE-vertical-pod-autoscaler-updater", True),
-        ("RELEASE-vertical-pod-autoscaler-recommender", False),
-    ],
-)
-def test_the_updater_of_vpa_is_exempt(account, is_exempt):
-    view = build_view([deployment(), replica()])
-    review = build_review("web-0", "shop", user=f"system:serviceaccount:kube-system:{account}")
-    assert (answer.find_pod(view, decode_request(review)) is None) is is_exempt

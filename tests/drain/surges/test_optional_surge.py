@@ -94,7 +94,6 @@ def test_a_pod_surges_if_its_floor_or_its_pdb_cannot_spare_it(objects, options, 
     row("no maxSurge", TURN, web(TWO_STARTING, strategy={"rollingUpdate": {"maxSurge": 0}})),
     row("a partial drain", TURN, web(TWO_STARTING), may_surge=False),
     row("a deploy", TURN, web(TWO_STARTING), revision(2)),
-    row("a new pod has no room", TURN, web(unready("web-6"), pending("web-7", 30))),
     row("a quota", TURN, web(TWO_STARTING, refusal=FULL_QUOTA)),
     row(
         "a dry run has failed",

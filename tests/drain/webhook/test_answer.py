@@ -221,15 +221,16 @@ def broken_for(age_s):
 
 
 NEW_NODE = host("b", "True", 60)
+WITHOUT_SURGES = deployment(4, annotations={names.SURGE: "false"})
 QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
 
 
 @table(
     row("spare replica", ADMITTED, deployment(4), replicas(4)),
     row("no spare replica", HELD, deployment(4), replicas(3), unready("web-3")),
-    row("spare despite a broken pod", ADMITTED, deployment(8), replicas(7), crashing("web-7")),
-    row("at the floor with a broken pod", HELD, deployment(4), replicas(3), broken_for(HOUR - 1)),
-    row("broken for an hour", GAVE_WAY, deployment(4), replicas(3), broken_for(HOUR)),
+    row("a surge despite a broken pod", HELD, deployment(8), replicas(7), crashing("web-7")),
+    row("at the floor with a broken pod", HELD, WITHOUT_SURGES, replicas(3), broken_for(HOUR - 1)),
+    row("broken for an hour", GAVE_WAY, WITHOUT_SURGES, replicas(3), broken_for(HOUR)),
     row("member", ADMITTED, QUORUM),
     row("second member", HELD, QUORUM, seen=seen(QueryKind.ADMITTED_EVICTION, "web-1", 29)),
     row("retry", ADMITTED, QUORUM, seen=seen(QueryKind.ADMITTED_EVICTION, "web-0")),
@@ -247,8 +248,8 @@ QUORUM = [stateful_set(3), replicas(3, "StatefulSet")]
     row("released", HELD, deployment(), released(), unready()),
     row("replaced", ADMITTED, deployment(), released(), replica("web-1", 30)),
     row("cannot surge", ADMITTED, deployment(strategy={"type": "Recreate"}), replica()),
-    row("its pool declines surges", ADMITTED, SINGLE, pool({names.SURGE_BY_DEFAULT: "false"})),
-    row("surges are off", ADMITTED, SINGLE, settings={"unmoor.surge": "annotated"}),
+    row("its pool declines surges", GAVE_WAY, SINGLE, pool({names.SURGE_BY_DEFAULT: "false"})),
+    row("surges are off", GAVE_WAY, SINGLE, settings={"unmoor.surge": "annotated"}),
     row("opted out", ADMITTED, deployment(), replica(annotations=OPT_OUT)),
     row("do-not-disrupt", ADMITTED, deployment(4), replicas(4), replica(annotations=PROTECTED)),
     row("paused", ADMITTED, QUORUM, marked(annotations={names.PAUSED: "true"})),
@@ -282,7 +283,7 @@ def drifted(age_s):
 def test_a_sick_member_ends_the_patience_unless_the_canary_has_yet_to_pass(
     objects, options, expected
 ):
-    broken = [deployment(4), replicas(3), crashing("web-3"), marked(KARPENTER, deleted_at=ago(5))]
+    broken = [WITHOUT_SURGES, replicas(3), crashing("web-3"), marked(KARPENTER, deleted_at=ago(5))]
 
     assert get_result([broken, *objects], options) is expected
 
@@ -317,8 +318,9 @@ def test_a_sick_member_ends_the_patience_unless_the_canary_has_yet_to_pass(
 )
 def test_a_refusal_gives_the_cause_and_the_remedy(objects, cause):
     remedy = "kubectl annotate --overwrite node a unmoor.dev/webhook=false"
+    first = "add or uncordon a node" if "unschedulable" in cause else "keep retrying"
 
-    assert get_answer([marked(held_s=60), objects], {}) == Like(cause, "keep retrying", remedy)
+    assert get_answer([marked(held_s=60), objects], {}) == Like(cause, first, remedy)
 
 
 def test_a_refusal_names_the_hard_end():

@@ -77,8 +77,11 @@ class Drain(NamedTuple):
         times = (end.at_s - min(grace_s, end.max_grace_s) for end in self.hard_ends)
         return float(min(times, default=inf)) - STOP_MARGIN_S
 
-    def get_patience_s(self, settings: Settings, *, is_best_effort: bool) -> float:
-        if self.drainer in {Drainer.CONSOLIDATION, Drainer.AUTOSCALER, Drainer.NOTICE}:
+    def get_patience_s(
+        self, settings: Settings, *, is_best_effort: bool, may_hold_lock: bool
+    ) -> float:
+        is_endless = self.drainer in {Drainer.AUTOSCALER, Drainer.NOTICE} and not may_hold_lock
+        if is_endless or self.drainer is Drainer.CONSOLIDATION:
             return inf
         timing = settings.timing
         move_s = min(timing.surge_timeout_s, timing.workload_recovery_timeout_s)
@@ -86,7 +89,9 @@ class Drain(NamedTuple):
         usual_s = DEFAULT_MAX_WAIT_S if settings.max_wait_s is None else settings.max_wait_s
         if self.may_return:
             usual_s = settings.webhook_cordon_wait_s
-        is_short = self.drainer in {Drainer.REPAIR, Drainer.DELETION} or is_best_effort
+        is_short = (
+            self.drainer in {Drainer.REPAIR, Drainer.DELETION} or is_best_effort or may_hold_lock
+        )
         return min(usual_s, move_s) if is_short or settings.is_set(LAST_REPLICA_WAIT) else usual_s
 
 

@@ -121,6 +121,19 @@ class EvictionFacts:
         return BEST_EFFORT in self.surge_requests
 
     @property
+    def may_hold_lock(self) -> bool:
+        """Whether a single replica that its update may take down runs beside an unready new pod."""
+        is_running = any(get_status(pod).get("phase") == "Running" for pod in self.others)
+        return self.size.replicas == 1 and self.size.floor == 0 and is_running
+
+    @property
+    def allows_pending(self) -> bool:
+        nodes = self.objects.list_versions(self.drain.node)
+        records = (get_annotations(node).get(names.WAITING_FOR, "") for node in nodes)
+        is_marked = any('"allowsPending":true' in record for record in records)
+        return is_marked or any(settings.allow_pending for settings in self.objects.list_settings())
+
+    @property
     def cannot_start(self) -> bool:
         """Whether the owner's pods are refused, or its newest lacks an image or a configuration."""
         known_until_s = self.objects.known_until_s - LASTING_ERROR_S
@@ -178,7 +191,9 @@ class EvictionFacts:
     @cached_property
     def patience_s(self) -> float:
         return min(
-            self.drain.get_patience_s(settings, is_best_effort=self.is_best_effort)
+            self.drain.get_patience_s(
+                settings, is_best_effort=self.is_best_effort, may_hold_lock=self.may_hold_lock
+            )
             for settings in self.objects.list_settings()
         )
 

@@ -23,6 +23,8 @@ from unmoor.model.config.settings import ANNOTATED
 from unmoor.model.core.meta import JSON
 
 KEPT_OUT = "the old pod keeps its successor out"
+QUOTA_WAIT_S = 60.0
+"""A quota's refusal counts only after this long."""
 _SHARED_ACCESS_MODES = {"ReadWriteMany", "ReadOnlyMany"}
 
 
@@ -34,7 +36,9 @@ class Floor(NamedTuple):
 
 
 def get_floor(facts: EvictionFacts) -> Floor:
-    return min(Floor(facts.size.floor), *_list_floors(facts))
+    """A single replica that can surge does so, whatever its ``maxUnavailable``."""
+    own = max(facts.size.floor, int(facts.workload.is_deployment))
+    return min(Floor(own), *_list_floors(facts))
 
 
 def _list_floors(facts: EvictionFacts) -> Iterator[Floor]:
@@ -137,7 +141,7 @@ def _is_kept_out(facts: EvictionFacts) -> bool:
     neighbours = (r for r in replica_sets if get_namespace(r) == get_namespace(facts.pod))
     errors = map(get_creation_error, neighbours)
     if past.over_quota_at >= since_s or any("exceeded quota" in error for error in errors):
-        return True
+        return facts.latest_s >= since_s + QUOTA_WAIT_S
     anti_affinity = (spec.get("affinity") or {}).get("podAntiAffinity") or {}
     is_constrained = "requiredDuringSchedulingIgnoredDuringExecution" in anti_affinity or any(
         spread["whenUnsatisfiable"] == "DoNotSchedule"
@@ -171,10 +175,20 @@ def takes_revision_down(facts: EvictionFacts) -> bool:
 
 
 def is_sibling_moving(facts: EvictionFacts) -> bool:
-    """Return whether a drain is moving a pod of another StatefulSet of the same controller."""
+    """Return whether a drain is moving a pod of a related StatefulSet."""
     if facts.workload.kind != "StatefulSet":
         return False
-    siblings = workloads.list_siblings(facts.objects, facts.workload.owners[0])
+    own = facts.workload.owners[0]
+    siblings = workloads.list_siblings(facts.objects, own)
+    application = workloads.list_same_application(facts.objects, own)
+    if any(workloads.get_replicas(other) > 1 for other in application):
+        siblings += application
+    else:
+        siblings += (other for other in application if not _lacks_room(facts, other))
     others = (uid for uid in map(uid_of, siblings) if uid != facts.workload.uid)
     pasts = (facts.timeline.workloads[uid] for uid in others)
     return any(past.vacancies or past.successors for past in pasts)
+
+
+def _lacks_room(facts: EvictionFacts, stateful_set: JSON) -> bool:
+    return any(map(is_unschedulable, facts.objects.list_owned(uid_of(stateful_set), "Pod")))

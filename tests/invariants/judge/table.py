@@ -16,6 +16,8 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 
 HARD_END = "its hard end is near"
+ROOM_WAIT_S = 45.0
+"""The wait for room that cannot come."""
 
 
 class Row(StrEnum):
@@ -139,11 +141,19 @@ def _find_row(facts: EvictionFacts, floor: Floor) -> tuple[Row | None, str]:
         return Row.PINNED, "it can run only on this node"
     if len(facts.available) < max(facts.majority, int(facts.size.replicas > 1)):
         return None, ""
-    if lacks_only_this_node and facts.has_patience_ended and facts.lacks_room:
+    if lacks_only_this_node and facts.lacks_room and _has_waited_for_room(facts):
         return Row.NO_ROOM, "its successor has no room"
     if _may_be_in_the_way(facts, floor):
         return Row.IN_THE_WAY, "it may be in its successor's way"
     return None, ""
+
+
+def _has_waited_for_room(facts: EvictionFacts) -> bool:
+    is_single = facts.size.replicas == 1
+    if is_single and not facts.allows_pending:
+        return False
+    may_go_early = is_single or 2 * len(facts.available) > facts.size.replicas
+    return facts.has_patience_ended or (may_go_early and facts.waited_s >= ROOM_WAIT_S)
 
 
 def _can_be_spared(facts: EvictionFacts, floor: Floor) -> bool:
@@ -162,7 +172,7 @@ def _may_be_in_the_way(facts: EvictionFacts, floor: Floor) -> bool:
     uncounted = facts.past.vacancies if facts.workload.is_counted else 0
     return (
         (facts.has_patience_ended or facts.has_sick_pod)
-        and (facts.size.replicas > 1 or facts.is_best_effort)
+        and (facts.size.replicas > 1 or facts.is_best_effort or facts.may_hold_lock)
         and len(facts.available) + 1 >= floor.pods - uncounted
         and not facts.cannot_start
         and not facts.is_new_node_in_doubt

@@ -34,7 +34,7 @@ from tests.invariants.judge.workloads import Workload
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 
-SILENCE_S = 600.0
+SILENCE_S = 1200.0
 """A client that has sent no eviction for this long has given up."""
 MAX_RETRY_S = 20.0
 """A client that waits for a pod sends its eviction at least this often."""

@@ -96,6 +96,19 @@ def list_siblings(objects: ObjectHistory, stateful_set: JSON) -> list[JSON]:
     return objects.list_owned(owner_uid(stateful_set), "StatefulSet")
 
 
+def list_same_application(objects: ObjectHistory, stateful_set: JSON) -> list[JSON]:
+    """Return all the StatefulSets of its namespace with the same name and instance labels."""
+
+    def identify(obj: JSON) -> list[str]:
+        labels = (
+            get_labels(obj).get(f"app.kubernetes.io/{key}", "") for key in ("name", "instance")
+        )
+        return [obj["metadata"]["namespace"], *labels]
+
+    own = identify(stateful_set)
+    return [other for other in objects.all("StatefulSet") if identify(other) == own and all(own)]
+
+
 def list_sizes(objects: ObjectHistory, workload: Workload) -> Iterator[Size]:
     """Yield the size of an owner that is read, in each version that unmoor may see."""
     top, *revisions = workload.owners

@@ -79,7 +79,7 @@ class WebhookCluster:
     """``fewest`` has each app's lowest number of ready pods since ``settle``."""
 
     def __init__(self):
-        features = ServerFeatures(karpenter_api="v1")
+        features = ServerFeatures(karpenter_api="v1", serves_passive_kinds=True)
         self.env = Environment(0, cloud=SimulatedCloud, types={}, features=features)
         self.server, self.run_for = self.env.server, self.env.clock.sleep
         self.refusals = register(self.server, lambda: [*map(self.webhook, self.replicas)])
@@ -124,6 +124,9 @@ class WebhookCluster:
     def create(self, *manifests):
         for ref, body in manifests:
             self.server.create(ref, body)
+
+    def allow_pending(self):
+        self.create(objects.settings(config.NAMESPACE, **{"unmoor.allowPending": "true"}))
 
     def add_nodes(self, *node_names, pods=20):
         for name in node_names:

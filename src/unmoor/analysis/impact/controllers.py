@@ -20,7 +20,7 @@ from unmoor.analysis.impact.schema import Scope
 from unmoor.drain.clients.drainers import Drainer
 from unmoor.drain.facts.successor import Successors
 from unmoor.drain.pdbs import pdb_checks
-from unmoor.drain.surges import surge, surge_failure, surge_patches, surge_room
+from unmoor.drain.surges import surge, surge_patches, surge_room
 from unmoor.drain.workloads import workload_health
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import kinds, names
@@ -250,7 +250,7 @@ def finish_surge(view: DrainProjection, released: Pod, moment: Moment) -> None:
     """Remove a released pod and start its successors, unless they are missing or failing."""
     new_pods = surge.list_new_pods(view, released)
     are_starting = (p.node_name and workload_health.is_starting(view, p, moment) for p in new_pods)
-    if surge_failure.has_replacement(view, released) and all(are_starting):
+    if surge.has_replacement(view, released) and all(are_starting):
         _write_pod(view, released, None, moment)
         for pod in new_pods:
             _write_pod(view, pod, _make_ready(pod, moment), moment)

@@ -78,6 +78,9 @@ def _list_links(view: View, pod: Pod) -> Iterator[Hashable]:
     yield from (pdb.uid for pdb in pdb_checks.get_pdbs(view, pod))
     if gang := pod_groups.get_gang(view, pod):
         yield gang
+    if workload := workload_health.get_workload(view, pod):
+        for partner in workload_health.list_partners(view, workload):
+            yield from partner.controller_uids
 
 
 def get_workload(view: View, pod: Pod) -> Workload | None:
@@ -250,6 +253,8 @@ class _GroupDrain:
             is_pdb_final = not pod.is_released and pdb_checks.is_eviction_blocked(self._view, pod)
             if move.action is MoveAction.EVICT or is_pdb_final:
                 continue
+            if move.row is Row.LEAVES_LAST and not self._cluster.now_s:
+                return timing.RETRY_S  # The pods of other groups are not refused in this drain.
             ctx = self._get_context()
             end = patience.get_end(ctx, pod)
             if end and not decision.get_facts(ctx, pod).has_patience_ended:

@@ -133,8 +133,9 @@ def _validate_timeout(
     "--allow-pending",
     is_flag=True,
     help=(
-        "Start even if pods would fit on no other node, as when an autoscaler adds one. Pods on "
-        "Karpenter's nodes need no flag."
+        "Start even if pods would fit on no other node, as when an autoscaler adds one. If no "
+        "node comes, single replicas are evicted last, and are down until this node returns. Pods "
+        "on Karpenter's nodes need no flag."
     ),
 )
 @click.option(

@@ -203,6 +203,10 @@ class NodeDrainer:
         timing = replace(settings.timing, surge_timeout_s=timeout_s)
         self._store.configure(replace(settings, surge=scope, timing=timing))
 
+    def allow_pending(self) -> None:
+        """Let single replicas go whose new pods have no room. Call this before ``run``."""
+        self._store.configure(replace(self._store.settings, allow_pending=True))
+
     async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> DrainResult:
         """Drain the node; return when it is drained, has failed or has timed out."""
         if self._surges:

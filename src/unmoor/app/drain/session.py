@@ -127,6 +127,8 @@ class DrainSession:
         try:
             if not self._options.ignore_floors:
                 drainer.enable_surges("all", Timing().surge_timeout_s)
+            if self._options.allow_pending:
+                drainer.allow_pending()
             result = await drainer.run(
                 deadline_s=self._options.deadline_s, timeout_s=self._options.timeout_s
             )

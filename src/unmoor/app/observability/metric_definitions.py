@@ -364,6 +364,11 @@ UNMOOR_METRICS = (
         "result",
     ),
     _counter(
+        "webhook_refusals_without_leader_total",
+        "Evictions that a replica refused because it could not reach a leader.",
+        "node_name",
+    ),
+    _counter(
         "webhook_outages_prevented_total",
         "Drains in which the webhook kept a workload's last pod, majority or floor.",
         "loss",
@@ -384,6 +389,11 @@ UNMOOR_METRICS = (
         "Waits for another ready replica that timed out, so that the pod was evicted.",
     ),
     _counter("evictions_below_floor_total", "Evictions that took a workload below its floor."),
+    _counter(
+        "workload_evictions_below_floor_total",
+        "Evictions that took a workload below its floor, by workload.",
+        "workload",
+    ),
     _counter("shutdown_pods_deleted_total", "Pods deleted after a node shutdown terminated them."),
     _pool_counter("nodepool_spend_usd_total", "What the pool's priced nodes have cost."),
     _pool_counter("nodepool_node_hours_total", "Hours of the pool's nodes."),

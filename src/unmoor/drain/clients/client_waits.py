@@ -32,7 +32,13 @@ def record(ctx: MoveContext, pod: Pod, move: PodMove) -> dict[str, Wait]:
         asked_at=now,
         is_held=wait.is_held or move.action is not MoveAction.EVICT,
         restarted_at=restarted_at if restarted_at > wait.since else None,
+        allows_pending=wait.allows_pending or (ctx.drain.is_manual and view.settings.allow_pending),
         others=max(count_elsewhere(ctx, floor)),
         replicas=floor.replicas if floor.workload.is_counted and floor.replicas > 1 else 0,
     )
     return {str(floor.workload): updated}
+
+
+def record_refusal(ctx: MoveContext, pod: Pod) -> dict[str, Wait]:
+    """Like ``record``, for a refusal that did not come from the table."""
+    return record(ctx, pod, PodMove(Row.NEEDED, MoveAction.WAIT))

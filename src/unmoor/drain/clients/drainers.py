@@ -34,7 +34,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.memo import by_identity, memoize
 from unmoor.model.moment import add_seconds
 from unmoor.model.state.modes import get_mode
-from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
 
 SPOT_NOTICE_S = 120.0
@@ -124,6 +124,12 @@ def is_guarded(view: View, node: Node) -> bool:
     return view.identity.has_webhook and find_drainer(view, node) not in {None, Drainer.COMMAND}
 
 
+def get_waits(view: View, node: Node) -> waits.Waits:
+    """Return the client's waits. The latest are only in memory, as are all of a read-only node."""
+    seen = view.observation(QueryKind.EXTERNAL_DRAIN, node.name)
+    return waits.merge(waits.read_clients(node), (seen.result if seen else None) or {})
+
+
 def is_held(view: View, node: Node) -> bool:
     """Return whether the webhook has refused an eviction, and so runs the node's surges.
 
@@ -132,7 +138,7 @@ def is_held(view: View, node: Node) -> bool:
     if not is_guarded(view, node):
         return False
     releasers = (pod.metadata.labels.get(names.SURGING) for pod in view.pods_on(node.name))
-    has_refused = any(wait.is_held for wait in waits.read_clients(node).values())
+    has_refused = any(wait.is_held for wait in get_waits(view, node).values())
     return has_refused or names.SURGED_BY_WEBHOOK in releasers
 
 
@@ -149,8 +155,13 @@ def is_held_briefly(view: View, node: Node, pod: Pod) -> bool:
     """Return whether the pod is evicted so soon that other drains must not rely on it."""
     if not is_guarded(view, node):
         return False
-    has_notice = find_drainer(view, node) in _WITH_NOTICE
-    return (has_notice and not _is_only_cordoned(view, node)) or is_left_by_command(view, node, pod)
+    is_ending = has_notice(view, node) and not _is_only_cordoned(view, node)
+    return is_ending or is_left_by_command(view, node, pod)
+
+
+def has_notice(view: View, node: Node) -> bool:
+    """Return whether the node is drained because its instance is about to end."""
+    return find_drainer(view, node) in _WITH_NOTICE
 
 
 def _is_only_cordoned(view: View, node: Node) -> bool:
@@ -184,10 +195,19 @@ def is_opted_out(node: Node) -> bool:
     return spelling.get_word(node.metadata.annotations, names.WEBHOOK) == names.FALSE
 
 
-def describe_opt_out(node: Node) -> str:
-    """Return the remedy for a user who cannot wait for the node's drain."""
-    command = f"kubectl annotate --overwrite node {node.name} {names.WEBHOOK}={names.FALSE}"
-    return f"accept the downtime with `{command}`"
+def find_write_denial(view: View, node: Node) -> Problem | None:
+    """Some platforms, such as AKS Automatic, let nobody change the nodes that they manage."""
+    write = view.observation(QueryKind.WRITE, node.uid)
+    problem = write.problem if write else None
+    return problem if problem and problem.is_denial else None
+
+
+def describe_opt_out(view: View, node: Node, pod: Pod) -> str:
+    """Return the remedy for a user who cannot wait for the pod."""
+    command = f"annotate --overwrite node {node.name}"
+    if find_write_denial(view, node):
+        command = f"label --overwrite namespace {pod.namespace}"
+    return f"accept the downtime with `kubectl {command} {names.WEBHOOK}={names.FALSE}`"
 
 
 def _is_drained_by_command(view: View, node: Node) -> bool:

@@ -23,8 +23,12 @@ ANY = "*"
 """The cause of a wait that an earlier release stored without one. It counts for every cause."""
 MAX_CLOCK_SKEW_S = HOUR
 """A time that lies further in the future is wrong, and must not prolong a wait."""
-SILENCE_S = 10 * MINUTE
-"""A client that has been silent for this long starts anew. OpenShift pauses for five minutes."""
+SILENCE_S = 21 * MINUTE
+"""A client that has been silent for this long starts anew.
+
+OpenShift pauses for five minutes, and the responder of an EvictionRequest for up to about 15. The
+last minute allows for the lag of the stored time.
+"""
 RESOLUTION_S = 30.0
 """A client retries every few seconds, so its times are stored only when they move by this much."""
 KEYS = (names.WAITING_FOR, names.WAITING_SINCE, names.HELD_SINCE, names.HELD_WORKLOADS)
@@ -48,9 +52,11 @@ class Wait(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
     """How many of the workload's pods belong to other nodes."""
     replicas: _Count = 0
     """The count of an owner whose replicas are not read."""
+    allows_pending: bool = False
+    """Whether the client is ``unmoor drain --allow-pending``."""
 
     def is_active(self, now: datetime) -> bool:
-        """Return whether a client has asked within the last ten minutes."""
+        """Return whether a client has asked within ``SILENCE_S``."""
         return self.asked_at is not None and abs(now - self.asked_at).total_seconds() < SILENCE_S
 
 
@@ -146,7 +152,10 @@ def _merge_wait(stored: Wait, recent: Wait) -> Wait:
     newer = max(recent, stored, key=lambda wait: wait.asked_at or MIN_TIME)
     restarts = filter(None, (stored.restarted_at, recent.restarted_at))
     return replace(
-        newer, is_held=stored.is_held or recent.is_held, restarted_at=max(restarts, default=None)
+        newer,
+        is_held=stored.is_held or recent.is_held,
+        allows_pending=stored.allows_pending or recent.allows_pending,
+        restarted_at=max(restarts, default=None),
     )
 
 

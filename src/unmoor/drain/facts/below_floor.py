@@ -5,6 +5,7 @@ from unmoor.drain.facts import pinned_pods
 from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.floor import Floor, compute_floor, get_workload_floor
 from unmoor.drain.facts.floor_check import FloorCheck
+from unmoor.drain.facts.partners import list_with_partners
 from unmoor.drain.surges import surge_room
 from unmoor.drain.workloads import workload_health
 from unmoor.model.core.node import Node
@@ -16,7 +17,7 @@ def are_others_available(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether the workload lacks no pods but those from this node."""
     if (floor := get_workload_floor(ctx.view, pod)) is None:
         return True
-    for workload in (floor.workload, *workload_health.list_partners(ctx.view, floor.workload)):
+    for workload in list_with_partners(ctx, floor.workload):
         available, expected = count_elsewhere(ctx, floor._replace(workload=workload))
         if available < expected:
             return False

@@ -2,8 +2,6 @@
 
 from unmoor.drain.context import MoveContext
 from unmoor.drain.facts import last_replica
-from unmoor.drain.surges import surge, surge_eligibility
-from unmoor.drain.workloads import deployments
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DISRUPTIONS
@@ -14,17 +12,6 @@ def would_fail(ctx: MoveContext, pod: Pod) -> bool:
     if last_replica.get_protected_workload(ctx.view, pod) is None or ctx.is_returning_together(pod):
         return False
     return ctx.successors.get_failure(pod) is not None and may_keep(ctx, pod)
-
-
-def tries_successor(view: View, pod: Pod) -> bool:
-    """A surge tries the successor while the pod keeps running.
-
-    That of a sibling is left to fail by itself, since a retry relies on its record.
-    """
-    if not surge_eligibility.will_surge(view, pod):
-        return False
-    is_surging = surge.count_marked(view, deployments.get_deployment(view, pod)).released > 0
-    return is_surging or surge_eligibility.depends_on_surge(view, pod)
 
 
 def may_keep(ctx: MoveContext, pod: Pod) -> bool:

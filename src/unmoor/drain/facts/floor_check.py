@@ -13,6 +13,7 @@ from unmoor.drain.facts.floor import (
     get_revision_floor,
     get_workload_floor,
 )
+from unmoor.drain.facts.partners import list_with_partners
 from unmoor.drain.pdbs import pdb_bypass
 from unmoor.drain.workloads import pod_groups, workload_health
 from unmoor.drain.workloads.workload_health import Workload
@@ -40,7 +41,7 @@ class FloorCheck(NamedTuple):
     moving: int = 1
     """The pod, and the replicas that stop serving with it."""
     partner: Workload | None = None
-    """Another StatefulSet of the same controller that lacks a pod, so that this one must wait."""
+    """A related StatefulSet that lacks a pod, so that this one must wait."""
     needed_by_pdb: int = 0
     """What the pod's PDB requires, while it counts pods that no load balancer reaches."""
 
@@ -105,7 +106,7 @@ def compare_with_floor(
 
 def _find_lacking_partner(ctx: MoveContext, floor: Floor) -> Workload | None:
     """An operator may keep each copy of a shard in another StatefulSet."""
-    for partner in workload_health.list_partners(ctx.view, floor.workload):
+    for partner in list_with_partners(ctx, floor.workload)[1:]:
         pod = next(partner.list_pods(ctx.view), None)
         if floor.replicas and not (pod and workload_health.is_opted_out(ctx.view, pod)):
             replicas = ctx.measure(floor._replace(workload=partner))

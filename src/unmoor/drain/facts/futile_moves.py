@@ -7,12 +7,13 @@ from datetime import datetime
 from itertools import chain
 
 from unmoor.drain.context import MoveContext, Template
-from unmoor.drain.facts import batches
+from unmoor.drain.facts import availability, batches, movable_pods
 from unmoor.drain.facts.floor import get_floor
 from unmoor.drain.pdbs import pdb_checks
-from unmoor.drain.surges import surge, surge_eligibility, surge_failure
+from unmoor.drain.surges import full_quotas, surge, surge_eligibility
 from unmoor.drain.workloads import deployments, pod_constraints, workload_health
 from unmoor.drain.workloads.workload_health import Workload
+from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import DEPLOYMENTS, PODS, REPLICA_SETS
 from unmoor.model.memo import memoize
@@ -125,4 +126,31 @@ def _list_without_successor(view: View, node_name: str, namespace: str) -> list[
         for pod in sorted(released, key=surge.get_since)
         if pod.namespace == namespace
     }
-    return [pod for pod in latest.values() if not surge_failure.has_replacement(view, pod)]
+    return [pod for pod in latest.values() if not surge.has_replacement(view, pod)]
+
+
+def find_pod_going_down(ctx: MoveContext, pod: Pod) -> Pod | None:
+    """Return the pod for which a single replica waits after a quota has ruled out its surge.
+
+    Such replicas go down in turn: the next waits until the last has stopped, and its successor has
+    had its time to start.
+    """
+    view, moment = ctx.view, ctx.moment
+    if not _was_kept_out(pod) or surge.get_desired(view, pod) != 1:
+        return None
+    for other in full_quotas.list_pods(view, pod.namespace):
+        if other.uid == pod.uid or not movable_pods.is_single_replica(view, other):
+            continue
+        if other.is_deleting:
+            is_moving = _was_kept_out(other) and moment.since_s(other.stops_by) <= 0
+        elif _was_kept_out(other):
+            is_moving = other in ctx.evicting or availability.is_being_evicted(view, other, moment)
+        else:
+            is_moving = workload_health.is_starting(view, other, moment)
+        if is_moving:
+            return other
+    return None
+
+
+def _was_kept_out(pod: Pod) -> bool:
+    return names.SURGE_KEPT_OUT in pod.metadata.annotations

@@ -24,7 +24,7 @@ from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.floor import Floor, get_workload_floor
 from unmoor.drain.facts.successor import SuccessorState
 from unmoor.drain.surges import surge, surge_failure
-from unmoor.drain.workloads import pod_groups, workload_health
+from unmoor.drain.workloads import deployments, pod_groups, workload_health
 from unmoor.drain.workloads.workload_health import Workload
 from unmoor.model.config.settings import LAST_REPLICA_WAIT, RECOVERY_TIMEOUT
 from unmoor.model.core.pod import Pod
@@ -52,7 +52,9 @@ def has_timed_out(ctx: MoveContext, pod: Pod) -> bool:
     if pod.is_released and not is_cordon:
         return surge_failure.find_failure(view, pod, moment, ctx.drain.started) is not None
     floor = get_workload_floor(view, pod)
-    has_failed = not pod.is_released and ctx.successors.get_failure(pod, only_lasting=True)
+    # While a pod of the Deployment surges, that shows whether a successor can start.
+    is_tried = surge.count_marked(view, deployments.get_deployment(view, pod)).released > 0
+    has_failed = not is_tried and ctx.successors.get_failure(pod, only_lasting=True)
     since = get_start(ctx, pod)
     may_be_created = moment.since_s(since) < MAX_CREATION_S
     if floor and _is_changing(ctx, floor, awaits_creation=may_be_created and not has_failed):

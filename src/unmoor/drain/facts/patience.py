@@ -4,12 +4,12 @@
 |---|---|---|
 | consolidation, cluster-autoscaler | none | endless |
 | drift, expiration, Karpenter's taints | ``terminationGracePeriod``; without the webhook, also ``expireAfter`` | ``unmoor.maxWait``, 72 hours by default |
-| repair, a standalone deletion, a best-effort surge, a set ``lastReplicaWait`` | the same | the move's timeout |
+| repair, a standalone deletion, a best-effort surge, a single replica that may be unavailable, a set ``lastReplicaWait`` | the same | the move's timeout |
 | a cordon, and ``unmoor drain`` | none, or its ``--deadline`` | ``unmoor.webhookCordonWait``, four minutes by default |
 | a notice that the instance will end | the end of the notice | endless |
 
 The patience restarts when a new replica becomes available, when a PDB refuses, after an eviction
-for lack of room, and when a client has been silent for ten minutes. It cannot end before the move
+for lack of room, and when a client has been silent for 20 minutes. It cannot end before the move
 has timed out, so a successor always has its time to start.
 
 ``clients.waits`` stores when a patience started, and ``clients.drainers`` recognizes other clients.
@@ -22,6 +22,7 @@ from unmoor.drain.clients.drainers import Patience
 from unmoor.drain.context import MoveContext
 from unmoor.drain.facts import move_clock
 from unmoor.drain.facts.floor import get_workload_floor
+from unmoor.drain.facts.partners import list_with_partners
 from unmoor.drain.surges import surge_eligibility
 from unmoor.drain.workloads import workload_health
 from unmoor.model.config.settings import LAST_REPLICA_WAIT
@@ -39,6 +40,8 @@ def get_patience(ctx: MoveContext, pod: Pod) -> Patience:
     if own is Patience.CORDON:
         return own
     if surge_eligibility.is_marked_best_effort(view, pod):
+        return Patience.MOVE
+    if not ctx.drain.is_optional and surge_eligibility.accepts_downtime(view, pod):
         return Patience.MOVE
     if own is Patience.ENDLESS:
         return own
@@ -92,7 +95,7 @@ def has_long_unavailable_pod(ctx: MoveContext, pod: Pod) -> bool:
     """Return whether a pod has been unavailable for an hour, and no other one is on its way."""
     if get_length_s(ctx, pod) == inf or (floor := get_workload_floor(ctx.view, pod)) is None:
         return False
-    workloads = (floor.workload, *workload_health.list_partners(ctx.view, floor.workload))
+    workloads = list_with_partners(ctx, floor.workload)
     unready = (p for workload in workloads for p in workload.list_unready(ctx.view))
     # A failed pod stays for days after it has been replaced, and is no longer a member.
     times = (_get_unavailable_time(p) for p in unready if not p.is_terminal)

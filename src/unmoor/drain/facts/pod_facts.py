@@ -4,13 +4,14 @@ A drain supplies two limits. Its *hard end* is when the pod dies anyway, and its
 long it waits for a workload. ``patience`` lists both for each kind of drain.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import NamedTuple
 
 from unmoor.drain.context import MoveContext, Template
 from unmoor.drain.facts import (
     below_floor,
+    coming_room,
     failing_successors,
     floor_check,
     floor_waits,
@@ -19,12 +20,14 @@ from unmoor.drain.facts import (
     move_clock,
     patience,
     pinned_pods,
+    refused_neighbours,
 )
 from unmoor.drain.facts.floor import FloorKind
 from unmoor.drain.facts.floor_check import FloorCheck
 from unmoor.drain.facts.successor import SuccessorState
 from unmoor.drain.pdbs import pdb_bypass, pdb_checks
 from unmoor.drain.surges import (
+    full_quotas,
     optional_surge,
     second_surge,
     surge,
@@ -34,6 +37,7 @@ from unmoor.drain.surges import (
 )
 from unmoor.drain.workloads import deployments, pod_groups, workload_health
 from unmoor.drain.workloads.workload_health import StartFailure
+from unmoor.drain.workloads.workload_health.start_failures import has_failed_to_start
 from unmoor.model.core.pod import Pod
 
 
@@ -112,6 +116,22 @@ class PodFacts:
         return self.ctx.drain.may_return
 
     @property
+    def is_for_saving(self) -> bool:
+        """The drain only saves money, as a consolidation does."""
+        return self.ctx.drain.is_optional
+
+    @property
+    def allows_pending(self) -> bool:
+        """``--allow-pending`` or ``unmoor.allowPending`` lets single replicas be down."""
+        return self.view.settings.allow_pending or self.ctx.get_wait(self.pod).allows_pending
+
+    @property
+    def refused_neighbours(self) -> Iterator[PodFacts]:
+        """The node's pods of other workloads whose evictions the client is still trying."""
+        others = refused_neighbours.list_pods(self.ctx, self.pod)
+        return (PodFacts(self.ctx, other, self._choose_floor) for other in others)
+
+    @property
     def is_node_deleted(self) -> bool:
         """A command's node is deleted or interrupted, so that its drain cannot be cancelled."""
         return self.ctx.is_leaving
@@ -153,8 +173,8 @@ class PodFacts:
 
         By default, that is four minutes under a cordon, and 72 hours for drift, expiration and
         Karpenter. It is endless for consolidation, cluster-autoscaler and a spot warning. In a
-        repair, and for a best-effort surge, it ends with the move's timeout. It restarts whenever
-        a new replica becomes available.
+        repair, for a best-effort surge and if ``update_may_take_it_down``, it ends with the move's
+        timeout. It restarts whenever a new replica becomes available.
         """
         is_over = patience.is_past_end(self.ctx, self.pod)
         return is_over and (not self.has_drain_begun or self.has_move_timed_out)
@@ -165,6 +185,13 @@ class PodFacts:
         endless.
         """
         return patience.has_long_unavailable_pod(self.ctx, self.pod)
+
+    @cached_property
+    def is_room_ruled_out(self) -> bool:
+        """A new pod has been unschedulable for 45 seconds of the patience, no node is joining, and
+        no autoscaler has reacted.
+        """
+        return coming_room.is_ruled_out(self.ctx, self.pod)
 
     @property
     def will_wait_end(self) -> bool:
@@ -186,7 +213,7 @@ class PodFacts:
         """Its surge has begun, so its ReplicaSet no longer owns it."""
         return self.pod.is_released
 
-    @property
+    @cached_property
     def is_pinned(self) -> bool:
         """A selector or a local volume lets it run only on this node."""
         return pinned_pods.is_pinned(self.view, self.pod)
@@ -248,8 +275,15 @@ class PodFacts:
 
     @property
     def partner_lacks_pod(self) -> bool:
-        """Another StatefulSet of the same controller has an unavailable pod."""
+        """Another StatefulSet of the same controller or application has an unavailable pod."""
         return self.floor is not None and self.floor.partner is not None
+
+    @property
+    def partner_lacks_room(self) -> bool:
+        """That pod is unschedulable."""
+        partner = self.floor.partner if self.floor else None
+        unready = partner.list_unready(self.view) if partner else ()
+        return any(pod.is_unschedulable for pod in unready)
 
     @property
     def has_no_floor(self) -> bool:
@@ -283,6 +317,12 @@ class PodFacts:
         return self.comparison is not None and self.comparison.costs_majority
 
     @property
+    def keeps_most_pods(self) -> bool:
+        """Without it, more than half of its workload's replicas are available."""
+        check = self.comparison
+        return check is not None and 2 * check.after_evictions > check.floor.workload.desired
+
+    @property
     def is_below_floor_already(self) -> bool:
         """Even with this pod, its workload has fewer available pods than its floor."""
         check = self.comparison
@@ -303,13 +343,6 @@ class PodFacts:
         return failing_successors.would_fail(self.ctx, self.pod)
 
     @property
-    def surge_tries_successor(self) -> bool:
-        """During a drain: its surge goes ahead anyway, since the pod can move only that way, or
-        since a sibling is surging already.
-        """
-        return self.has_drain_begun and failing_successors.tries_successor(self.view, self.pod)
-
-    @property
     def would_leave_shared_volume(self) -> bool:
         """Before a drain: a move could separate the pods that share a ReadWriteOnce volume."""
         return not self.has_drain_begun and self.pod.uid in self.ctx.sharing_volumes
@@ -324,6 +357,13 @@ class PodFacts:
         """Its owner has yet to create a missing pod, or its StatefulSet awaits a stuck member."""
         check = self.comparison
         return check is not None and below_floor.is_not_created(self.ctx, self.pod, check)
+
+    @property
+    def successor_runs_unready(self) -> bool:
+        """The new pod of its surge runs, but crashes or has been unready beyond its start time."""
+        new_pods = surge.list_new_pods(self.view, self.pod) if self.is_released else ()
+        running = (new for new in new_pods if new.status.phase == "Running")
+        return any(has_failed_to_start(self.view, new, self.ctx.moment) for new in running)
 
     @property
     def successor_lacks_room(self) -> bool:
@@ -354,8 +394,8 @@ class PodFacts:
     def should_surge(self) -> bool:
         """The pod is released, or must be before it can go.
 
-        An annotation requests that. By default, so does a Deployment whose spec or PDB can spare no
-        pod, such as one with up to three replicas and the default strategy. Other kinds of
+        An annotation requests that. By default, so does a single replica, and a Deployment whose
+        spec or PDB can spare no pod, such as one of three with the default strategy. Other kinds of
         owner cannot surge, nor can a pod that is pinned, tolerates the cordon or has a
         ReadWriteOnce volume, nor one with ``Recreate``, ``maxSurge: 0`` or
         ``unmoor.dev/surge=false``. A surge is skipped once its patch was denied, or once it was
@@ -368,6 +408,21 @@ class PodFacts:
         """It has ``unmoor.dev/surge=best-effort``, so it may go down if its surge fails."""
         return surge_eligibility.is_marked_best_effort(self.view, self.pod)
 
+    @property
+    def update_may_take_it_down(self) -> bool:
+        """It is a released single replica with a ``maxUnavailable`` of one, and no annotation."""
+        return surge_eligibility.accepts_downtime(self.view, self.pod)
+
+    @property
+    def has_invalid_annotation(self) -> bool:
+        """Its surge annotation has an unknown value, so nobody knows what its owner wants."""
+        return surge_eligibility.is_misspelled(self.view, self.pod) and self.should_surge
+
+    @property
+    def surge_awaits_admission(self) -> bool:
+        """It should surge by default, and its patch has been denied for less than a minute."""
+        return self.ctx.drain.may_surge and surge_checks.awaits_admission(self.ctx, self.pod)
+
     @cached_property
     def surge_awaits_controllers(self) -> bool:
         """Unmoor is still listing Deployments, or a ReplicaSet is about to take the pod back."""
@@ -377,9 +432,11 @@ class PodFacts:
     def must_undo_surge(self) -> bool:
         """Its surge has begun, and can no longer help.
 
-        An annotation, a strategy or a PDB now forbids it. Or a quota or a topology constraint lets
-        the successor start only in place of the pod, and no annotation or PDB forbids that. Or it
-        only saves time, and its new pod fails, is late or has no room.
+        An annotation, a strategy or a PDB now forbids it. Or a topology constraint, or a quota that
+        has been full for a minute, lets the successor start only in place of the pod, and no
+        annotation or PDB forbids that. Or it only saves time, and its new pod fails, is late or has
+        no room. Or its successor has been refused for a minute under the webhook, and a new surge
+        resets the ReplicaSet's backoff.
         """
         if not (self.pod.has_surge_marks and self.has_drain_begun and self.should_surge):
             return False
@@ -426,11 +483,26 @@ class PodFacts:
         return surge_start.awaits_pdb(self.view, self.pod)
 
     @property
+    def surge_awaits_quota(self) -> bool:
+        """It is not released, and its new pod could take the quota that an evicted one frees."""
+        view, pod = self.view, self.pod
+        waiting = full_quotas.find_awaiting_own_pod(view, pod.namespace, self.ctx.moment)
+        return waiting is not None and not self.is_released
+
+    @property
     def surge_awaits_spread_mark(self) -> bool:
         """Its successor is ready, but skews a spread and must be marked for a second surge."""
         if not (self.is_released and self.is_replaced):
             return False
         return second_surge.find_unmarked(self.view, self.pod, self.ctx.moment) is not None
+
+    @property
+    def surge_awaits_scale_up(self) -> bool:
+        """Its successor is ready, but the floor is not met, and more pods are starting."""
+        check = self.floor if self.is_released and self.is_replaced else None
+        if check is None or not surge_checks.awaits_scale_up(self.ctx, self.pod, check):
+            return False
+        return not (self.node_may_return and self.is_room_ruled_out)
 
     @property
     def surge_awaits_other_drain(self) -> bool:
@@ -448,15 +520,16 @@ class PodFacts:
 
     @cached_property
     def _turn(self) -> optional_surge.Turn:
-        if not self.has_drain_begun or self.should_surge or self.floor is None:
+        is_safe = not self.successor_would_fail
+        if (is_safe and not self.has_drain_begun) or self.should_surge or self.floor is None:
             return optional_surge.Turn.BY_FLOOR
-        return optional_surge.get_turn(self.ctx, self.pod, self.floor)
+        return optional_surge.get_turn(self.ctx, self.pod, self.floor, may_be_evicted=is_safe)
 
     @property
-    def may_surge_for_speed(self) -> bool:
-        """It need not surge, but would have to wait for its floor or its PDB.
+    def may_surge_instead(self) -> bool:
+        """It need not surge, but would have to wait for its floor, its PDB or a failing sibling.
 
-        Its Deployment's ``maxSurge`` has room, and none of its pods is failing or unschedulable.
+        Its Deployment's ``maxSurge`` has room, and none of its surges has been undone.
         """
         return self._turn is optional_surge.Turn.SURGE
 
@@ -468,7 +541,7 @@ class PodFacts:
     @cached_property
     def is_spare_during_surge(self) -> bool:
         """It surges only for speed, and its floor and its PDB can now spare it."""
-        if not optional_surge.may_go_early(self.view, self.pod) or self.floor is None:
+        if not optional_surge.may_go_early(self.ctx, self.pod) or self.floor is None:
             return False
         return optional_surge.is_spare(self.ctx, self.pod, self.floor)
 
@@ -507,3 +580,8 @@ class PodFacts:
         That pod could take the quota which this one frees. Other clients' evictions do not wait.
         """
         return futile_moves.find_uncreated_surge(self.ctx, self.pod) is not None
+
+    @property
+    def awaits_turn_to_go_down(self) -> bool:
+        """A quota rules out its surge, and another single replica of its namespace is moving."""
+        return futile_moves.find_pod_going_down(self.ctx, self.pod) is not None

@@ -115,6 +115,8 @@ class Successors:
         view = self._view
         if not pod.is_released:
             return self._start_failures.cannot_start(pod)
+        if not surge.count_bound_new_pods(view, pod) and self._start_failures.lacks_image(pod):
+            return True
         if new_pods := surge.list_new_pods(view, pod):
             return any(workload_health.get_start_error(new) in TEMPLATE_ERRORS for new in new_pods)
         return any(

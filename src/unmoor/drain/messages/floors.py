@@ -5,16 +5,22 @@ from unmoor.drain.facts import move_clock
 from unmoor.drain.facts.availability import ReplicaState
 from unmoor.drain.facts.floor import Floor, get_workload_floor
 from unmoor.drain.facts.floor_check import FloorCheck
+from unmoor.drain.facts.partners import list_with_partners
 from unmoor.drain.facts.pod_facts import PodFacts
 from unmoor.drain.pod_move import PodMove
 from unmoor.drain.surges import surge, surge_eligibility
 from unmoor.drain.workloads import deployments, workload_health
+from unmoor.drain.workloads.workload_health import describe_refusal
+from unmoor.drain.workloads.workload_health.pod_status import MIN_ERROR_S, get_unready_s
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.formatting import pluralize
+from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.steps.verdict import Reason
+
+SLOW_START_FACTOR = 1.5
 
 
 def explain_wait(move: PodMove, facts: PodFacts, check: FloorCheck) -> PodMove:
@@ -79,7 +85,7 @@ def _get_reason(check: FloorCheck) -> Reason:
 def _describe_rule(check: FloorCheck) -> str:
     floor = check.floor
     if check.partner:
-        return f"{check.partner} has the same controller, and lacks a pod"
+        return f"{check.partner} belongs to the same application, and lacks a pod"
     if check.costs_majority:
         return f"{floor.workload} must keep its majority"
     if check.after_evictions >= check.needed:
@@ -101,21 +107,16 @@ def describe_problem(ctx: MoveContext, pod: Pod) -> str:
     view = ctx.view
     if (floor := get_workload_floor(view, pod)) is None:
         return ""
-    workloads = (floor.workload, *workload_health.list_partners(view, floor.workload))
+    workloads = list_with_partners(ctx, floor.workload)
     unready = (p for each in workloads for p in each.list_unready(view) if not p.is_terminal)
     if own := _find_surging_revision(view, pod, floor):
         unready = (other for other in unready if other.metadata.is_owned_by(own.uid))
     for other in sorted(unready, key=lambda other: (other.created_at, other.name), reverse=True):
-        name = "/".join(other.key)
-        if other.is_deleting:
-            if ctx.moment.since_s(other.stops_by) >= move_clock.FAILURE_GRACE_S:
-                return f"pod {name} is stuck terminating"
-        elif unschedulable := workload_health.describe_unschedulable(other):
-            return unschedulable
-        elif failure := workload_health.describe_failure(
-            other, workload_health.get_start_limit_s(view, other), ctx.moment
-        ):
-            return failure
+        if problem := _describe_unready(view, other, ctx.moment):
+            return problem
+    replica_sets = surge.list_replica_sets(view, pod) if pod.is_released else ()
+    if refusal := next(filter(None, (describe_refusal(view, rs) for rs in replica_sets)), None):
+        return refusal
     if floor.workload.is_counted:
         missing = floor.replicas - workload_health.count_present(
             view, *floor.workload.controller_uids
@@ -123,6 +124,31 @@ def describe_problem(ctx: MoveContext, pod: Pod) -> str:
         if missing > 0:
             return f"its owner has not replaced {pluralize(missing, 'evicted pod')}"
     return ""
+
+
+def _describe_unready(view: View, pod: Pod, moment: Moment) -> str | None:
+    if not pod.is_deleting:
+        return workload_health.describe_unschedulable(pod) or describe_slow_start(view, pod, moment)
+    is_stuck = moment.since_s(pod.stops_by) >= move_clock.FAILURE_GRACE_S
+    return f"pod {'/'.join(pod.key)} is stuck terminating" if is_stuck else None
+
+
+def describe_slow_start(view: View, pod: Pod, moment: Moment) -> str | None:
+    """Name the stage at which a new pod has stayed for longer than its siblings needed in all.
+
+    That is only a hint, since it comes long before the move times out.
+    """
+    limit_s, name = workload_health.get_start_limit_s(view, pod), "/".join(pod.key)
+    failure = workload_health.describe_failure(pod, limit_s, moment)
+    if pod.is_gated:
+        return f"pod {name} waits for the scheduling gate {pod.spec.scheduling_gates[0].name}"
+    usual_s = workload_health.get_start_time(view, pod).usual_s
+    is_slow = get_unready_s(pod, moment) >= max(MIN_ERROR_S, SLOW_START_FACTOR * usual_s)
+    if not is_slow or workload_health.has_error(pod):
+        return failure
+    if pod.status.phase == "Pending":
+        return f"pod {name} has not started its containers on node {pod.node_name}"
+    return failure or f"pod {name} is running on node {pod.node_name}, but is not ready"
 
 
 def _find_surging_revision(view: View, pod: Pod, floor: Floor) -> ReplicaSet | None:

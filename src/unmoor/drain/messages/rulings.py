@@ -4,13 +4,14 @@ from enum import Enum
 
 from unmoor.drain import table
 from unmoor.drain.context import Template
+from unmoor.drain.evictions import floor_losses
 from unmoor.drain.facts import futile_moves, last_replica
-from unmoor.drain.facts.floor import describe_workload, get_workload_floor
+from unmoor.drain.facts.floor import Floor, FloorKind, describe_workload, get_workload_floor
 from unmoor.drain.facts.pod_facts import PodFacts
-from unmoor.drain.messages import floors
+from unmoor.drain.messages import floors, remedies
 from unmoor.drain.pdbs import pdb_checks
 from unmoor.drain.pod_move import PodMove
-from unmoor.drain.surges import surge, surge_checks, surge_eligibility, surge_room
+from unmoor.drain.surges import surge, surge_checks, surge_eligibility, surge_refusals, surge_room
 from unmoor.drain.table import MoveAction, Row
 from unmoor.drain.workloads import workload_health
 from unmoor.drain.workloads.workload_health import StartFailure
@@ -49,8 +50,11 @@ def explain(move: PodMove, facts: PodFacts) -> PodMove:
             return move
         case Row.DELAYED:
             return _explain_surge_delay(move, facts) or _explain_futile_move(move, facts)
+        case Row.LEAVES_LAST:
+            return _explain_leaving_last(move, facts)
         case Row.NEEDED:
             move = _explain_need(move, facts)
+            move = move._replace(remedy=remedies.find(facts) or move.remedy)
             obstacle = find_obstacle(facts) if table.has_wait_expired(facts) else None
             return move._replace(note=obstacle.note) if obstacle else move
         case _ if move.action is MoveAction.WAIT:
@@ -76,7 +80,7 @@ def find_obstacle(facts: PodFacts) -> Obstacle | None:
 
 
 def _explain_eviction(move: PodMove, facts: PodFacts) -> PodMove:
-    if not facts.drain_keeps_floors:
+    if not facts.drain_keeps_floors or last_replica.was_evicted(facts.view, facts.pod):
         return move
     is_harmless = move.row in {Row.UNPROTECTED, Row.SPARE}
     if is_harmless or (move.row is Row.HARD_END and table.can_be_spared(facts)):
@@ -87,8 +91,11 @@ def _explain_eviction(move: PodMove, facts: PodFacts) -> PodMove:
 def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
     view, pod = facts.view, facts.pod
     if not facts.should_surge:
-        obstacle = surge_checks.find_reported_obstacle(facts.ctx, pod)
-        return move.because(Reason.SURGE_SKIPPED, obstacle) if obstacle else move
+        lowered = _find_lowered_floor(facts)
+        if obstacle := surge_checks.find_reported_obstacle(facts.ctx, pod):
+            move = move._replace(is_below_floor=lowered is not None)
+            return move.because(Reason.SURGE_SKIPPED, obstacle)
+        return _explain_lowered_floor(move, facts, lowered) if lowered else move
     if facts.is_released and facts.is_replaced:
         is_needed = surge.get_desired(view, pod) > 0
         state = (
@@ -101,6 +108,34 @@ def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
     return move
 
 
+def _find_lowered_floor(facts: PodFacts) -> Floor | None:
+    """Return the workload's full floor, if only a lower one can spare the pod."""
+    check = facts.comparison if facts.has_drain_begun and facts.serves else None
+    if check is None or check.after_evictions >= check.floor.pods or facts.is_held_by_pdb:
+        return None
+    keeps_all_pods = check.floor.pods >= check.floor.replicas
+    is_lowered = table.choose_floor(facts) in {FloorKind.NONE, FloorKind.LAST_POD}
+    return check.floor if keeps_all_pods or is_lowered else None
+
+
+def _explain_lowered_floor(move: PodMove, facts: PodFacts, floor: Floor) -> PodMove:
+    pod, workload = facts.pod, floor.workload
+    if facts.keeps_returning:
+        cause = "its pods keep being scheduled back onto the node"
+    elif facts.is_one_gang:
+        cause = "its pods form one gang"
+    elif refusal := surge_refusals.find_refusal(facts.view, pod):
+        cause = f"the pod cannot surge: {refusal}"
+    else:
+        cause = "its surge is turned off"
+    loss = "is down" if facts.is_last_pod else f"is below its floor of {floor.pods}"
+    message = f"{workload} {loss} until pod {_name(pod)} is replaced, because {cause}"
+    return move.because(Reason.EVICTION_NOT_HELD, message)._replace(
+        is_warning=True,
+        is_below_floor=not floor_losses.goes_down_in_update(facts.view, pod, workload),
+    )
+
+
 def _explain_loss(move: PodMove, facts: PodFacts) -> PodMove:
     """Report an eviction that may take the workload below its floor."""
     view, pod, check = facts.view, facts.pod, facts.comparison
@@ -111,13 +146,24 @@ def _explain_loss(move: PodMove, facts: PodFacts) -> PodMove:
     if pod.is_released or surge_eligibility.will_surge(view, pod):
         return move.because(Reason.SURGE_SKIPPED, cause)
     if not move.is_below_floor:
-        return move
+        lowered = _find_lowered_floor(facts)
+        return _explain_lowered_floor(move, facts, lowered) if lowered else move
     reason = Reason.LAST_REPLICA_TIMEOUT if facts.is_last_pod else Reason.MAX_UNAVAILABLE
     message = (
         f"evicting pod {_name(pod)} although {describe_workload(view, pod)} cannot spare it, "
         f"because {cause}"
     )
     return move.because(reason, message)._replace(is_warning=True)
+
+
+def _explain_leaving_last(move: PodMove, facts: PodFacts) -> PodMove:
+    earlier = table.find_earlier_pod(facts)
+    assert earlier is not None
+    cause = (
+        f"pod {_name(facts.pod)} cannot run elsewhere until the node returns, so it leaves after "
+        f"pod {_name(earlier.pod)}, which cannot go yet"
+    )
+    return move.because(Reason.EVICTION_HELD, cause)
 
 
 def _explain_pdb_wait(move: PodMove, facts: PodFacts) -> PodMove:
@@ -148,6 +194,14 @@ def _explain_surge_delay(move: PodMove, facts: PodFacts) -> PodMove | None:
         return move.because(Reason.PDB_BLOCKED, cause, "let it allow a disruption")
     if facts.surge_awaits_pdb:
         return move.because(Reason.PDB_BLOCKED, _describe_pdb_block(view, pod))
+    if facts.surge_awaits_quota:
+        cause = (
+            f"pod {_name(pod)} waits to surge, because an evicted pod's successor needs the quota"
+        )
+        return move.because(Reason.SURGING, cause)
+    if facts.surge_awaits_scale_up:
+        cause = f"pod {_name(pod)} keeps running until its workload's other new pods are ready"
+        return move.because(Reason.MAX_UNAVAILABLE, cause)
     return move if facts.surge_awaits_spread_mark else None
 
 
@@ -174,6 +228,12 @@ def _explain_futile_move(move: PodMove, facts: PodFacts) -> PodMove:
             "may need the same quota"
         )
         return move.because(Reason.SURGING, cause)
+    if first := futile_moves.find_pod_going_down(ctx, pod):
+        cause = f"{running} while pod {_name(first)} moves, since it has no room to surge"
+        return move.because(Reason.SURGING, cause)
+    if facts.surge_awaits_admission and (obstacle := surge_checks.find_reported_obstacle(ctx, pod)):
+        cause = f"{running} while its surge is tried again for a minute: {obstacle}"
+        return move.because(Reason.SURGING, cause)
     cause = f"pod {_name(pod)} waits for its turn, after the pods that are surging"
     return move.because(Reason.SURGING, cause)
 
@@ -189,7 +249,7 @@ def _explain_need(move: PodMove, facts: PodFacts) -> PodMove:
         )
     if facts.is_released and facts.should_surge:
         return move.because(Reason.SURGING, _describe_running_surge(facts))
-    if table.would_not_come_back(facts):
+    if table.would_not_come_back(facts) or facts.successor_would_fail:
         return _explain_failing_successor(move, facts)
     assert facts.floor is not None
     return floors.explain_wait(move, facts, facts.floor)

@@ -9,7 +9,6 @@ from unmoor.drain.surges import (
     surge_patches,
     surge_rejections,
 )
-from unmoor.drain.surges.surge_rejections import is_denial
 from unmoor.drain.surges.undo_steps import RETRY_S
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
@@ -60,7 +59,7 @@ def dry_run(
         problem = run.result.problem
         if problem is None or not surge_eligibility.must_surge(view, run.pod):
             continue
-        if is_late or is_denial(problem):
+        if is_late or problem.is_denial:
             cause = f"it could not be {run.verb} {surge_rejections.describe_rejection(problem)}"
             verdict = surge_failure.build_failure_verdict(view, run.node, [run.pod], method, cause)
             failures.setdefault(run.node.name, verdict)

@@ -6,7 +6,8 @@ which makes room within ``maxSurge`` for the next release.
 
 Such a surge is *optional*, since the pod could also wait for its turn. It therefore keeps no node,
 delays no other pod, and is undone as soon as it looks futile. The marks of an undone surge stay
-until its pod goes, and no other pod of the Deployment surges until then.
+until its pod goes, and no other pod of the Deployment surges until then. If a replica was broken
+before the drain, the pod may never get a turn, so its surge waits and fails like a required one.
 """
 
 from bisect import bisect_left
@@ -17,16 +18,18 @@ from unmoor.drain.context import MoveContext
 from unmoor.drain.deadlines.rollout_deadline import is_still_protected
 from unmoor.drain.facts import availability
 from unmoor.drain.facts.availability import ReplicaState
+from unmoor.drain.facts.floor import get_workload_floor
 from unmoor.drain.facts.floor_check import FloorCheck
 from unmoor.drain.pdbs import pdb_bypass, pdb_checks
 from unmoor.drain.surges import (
+    full_quotas,
     surge,
     surge_eligibility,
     surge_rejections,
     surge_spread,
     surge_start,
 )
-from unmoor.drain.workloads import deployments, workload_health
+from unmoor.drain.workloads import deployments
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import Deployment
 from unmoor.model.memo import memoize
@@ -43,28 +46,45 @@ class Turn(Enum):
     AFTER_RELEASED = auto()
 
 
-def get_turn(ctx: MoveContext, pod: Pod, check: FloorCheck) -> Turn:
+def get_turn(ctx: MoveContext, pod: Pod, check: FloorCheck, *, may_be_evicted: bool) -> Turn:
+    """A pod whose successor could fail may not be evicted, so it surges although it is spare."""
     view = ctx.view
     deployment = deployments.get_deployment(view, pod) if ctx.drain.may_surge else None
-    if deployment is None or is_spare(ctx, pod, check):
+    if deployment is None or (may_be_evicted and is_spare(ctx, pod, check)):
         return Turn.BY_FLOOR
     if not surge_eligibility.may_surge_optionally(view, pod):
         return Turn.BY_FLOOR
-    if _can_start(ctx, pod, check, deployment):
+    if _can_start(ctx, pod, deployment):
         return Turn.SURGE
     could_go = check.holds and not pdb_checks.is_eviction_blocked(view, pod)
     has_waiting = could_go and bool(_list_waiting(view, deployment, ctx.moment))
     return Turn.AFTER_RELEASED if has_waiting else Turn.BY_FLOOR
 
 
-def may_go_early(view: View, released: Pod) -> bool:
+def may_go_early(ctx: MoveContext, released: Pod) -> bool:
     """Return whether the pod may go ahead of its own successor, once its workload can spare it."""
+    view = ctx.view
     if not surge_eligibility.is_optional(view, released):
+        return False
+    siblings = surge.list_unreleased(view, filter(None, [surge.find_adopter(view, released)]))
+    if (sibling := next(siblings, None)) and ctx.successors.get_failure(sibling):
         return False
     # A successor that skews a spread is marked for its second surge once the pod is replaced.
     return not (
         surge.has_failing_new_pod(view, released) or surge_spread.find_misplaced(view, released)
     )
+
+
+def has_broken_sibling(ctx: MoveContext, released: Pod) -> bool:
+    """Return whether a replica that failed before the drain may be using up the pod's turn."""
+    floor, started = get_workload_floor(ctx.view, released), ctx.drain.started
+    if floor is None or started is None:
+        return False
+    states = ctx.measure(floor).states
+    new_pods = surge.list_new_pods(ctx.view, released)
+    unready = (p for p in floor.workload.list_unready(ctx.view) if p not in new_pods)
+    older = (p for p in unready if p.created_at < started)
+    return any(states.get(other.uid) is ReplicaState.BROKEN for other in older)
 
 
 def may_be_needed(view: View, pod: Pod, check: FloorCheck) -> bool:
@@ -117,19 +137,14 @@ def _list_waiting(view: View, deployment: Deployment, moment: Moment) -> list[tu
     )
 
 
-def _can_start(ctx: MoveContext, pod: Pod, check: FloorCheck, deployment: Deployment) -> bool:
+def _can_start(ctx: MoveContext, pod: Pod, deployment: Deployment) -> bool:
+    """Failing siblings are no obstacle, since the pod keeps running if its successor fails too."""
     view, moment = ctx.view, ctx.moment
     if ctx.is_leaving or not surge_start.may_release(view, pod, ctx.releasing, moment):
         return False
     if surge_rejections.has_problem(view, pod, moment) or _has_failed(view, pod, deployment):
         return False
-    # A further pod would fail like those that cannot start.
-    unready = check.floor.workload.list_unready(view)
-    if check.replicas.counts[ReplicaState.BROKEN] or any(
-        other.is_unschedulable or workload_health.has_error(other)
-        for other in unready
-        if not (other.is_deleting or other.is_terminal)
-    ):
+    if full_quotas.find_awaiting_own_pod(view, pod.namespace, moment):
         return False
     return all(
         surge_eligibility.is_one_pod_short(pdb, pod) for pdb in pdb_checks.get_pdbs(view, pod)

@@ -95,7 +95,7 @@ def _may_surge(view: View, pod: Pod, moment: Moment) -> bool:
     rejection = surge_rejections.find_rejection(view, pod, moment)
     return not (
         is_turned_off
-        or (rejection and surge_rejections.is_denial(rejection))
+        or (rejection and rejection.is_denial)
         or surge_refusals.find_refusal(view, pod)
         or deployments.is_rolling_out(view, pod)
     )

@@ -294,6 +294,10 @@ def list_replacing_pods(view: View, pod: Pod) -> list[Pod]:
     return [*list_unreleased(view, [adopter]), *ready]
 
 
+def has_replacement(view: View, pod: Pod) -> bool:
+    return len(list_replacing_pods(view, pod)) >= get_needed(view, pod)
+
+
 @memoize(key=by_surge)
 def list_new_pods(view: View, pod: Pod) -> list[Pod]:
     """Return the unready pods for which a released pod waits.

@@ -6,8 +6,12 @@ through the table on every step, so its surge notices what has changed since it 
 
 from unmoor.drain.context import MoveContext
 from unmoor.drain.facts import availability, last_replica
+from unmoor.drain.facts.availability import ReplicaState
+from unmoor.drain.facts.floor_check import FloorCheck
 from unmoor.drain.pdbs import pdb_checks
 from unmoor.drain.surges import (
+    full_quotas,
+    optional_surge,
     surge,
     surge_eligibility,
     surge_failure,
@@ -17,9 +21,10 @@ from unmoor.drain.surges import (
     surge_undo,
 )
 from unmoor.drain.surges.surge_eligibility import SurgeDecision
-from unmoor.drain.workloads import deployments, workload_health
+from unmoor.drain.workloads import workload_health
 from unmoor.drain.workloads.workload_health.pod_status import MIN_ERROR_S
 from unmoor.model.core.pod import Pod
+from unmoor.model.state.observations import MAX_RETRY_GAP_S, QueryKind
 from unmoor.model.state.snapshot import View
 
 
@@ -47,6 +52,18 @@ def find_reported_obstacle(ctx: MoveContext, pod: Pod) -> str | None:
 
 def awaits_controllers(ctx: MoveContext, pod: Pod) -> bool:
     return _awaits_deployments(ctx, pod) or surge_undo.is_being_adopted(ctx.view, pod, ctx.moment)
+
+
+def awaits_admission(ctx: MoveContext, pod: Pod) -> bool:
+    """A denial may be temporary, as while a webhook restarts, so it must last for a minute."""
+    view, now = ctx.view, ctx.moment.mono
+    denial = surge_rejections.find_denied_request(view, pod)
+    if denial is None or not surge_eligibility.is_denied_default(view, pod):
+        return False
+    # A dry run from before the pod's turn says little, and is repeated first.
+    is_dry_run = denial is not view.observation(QueryKind.WRITE, pod.uid)
+    is_stale = is_dry_run and now >= denial.retry_at(MAX_RETRY_GAP_S)
+    return is_stale or now < denial.failing_since + surge_failure.ADMISSION_GRACE_S
 
 
 def must_undo(ctx: MoveContext, released: Pod) -> bool:
@@ -116,14 +133,51 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return not surge.is_replaced(view, pod)
     if surge_eligibility.is_optional(view, pod):
         return _is_futile(ctx, pod)
+    if _has_backed_off(ctx, pod):
+        return True
     if not surge_eligibility.may_fall_back(view, pod):
         return False
-    if _expects_freed_quota(ctx, pod) and not surge.list_new_pods(view, pod):
+    if full_quotas.is_refused(view, pod) and not full_quotas.is_lasting(view, pod, ctx.moment):
         return False
     if not surge_room.is_kept_out(view, pod, ctx.moment):
         return False
     # A single replica goes down, which is worth it only if its successor can then start.
-    return surge.get_desired(view, pod) > 1 or surge_room.is_in_the_way(view, pod, ctx.moment)
+    if surge.get_desired(view, pod) > 1:
+        return True
+    # A refused surge that cannot be undone could take the quota that this pod frees.
+    rivals = full_quotas.list_refused(view, pod.namespace)
+    is_contended = pod in rivals and not all(
+        surge_eligibility.may_fall_back(view, other) for other in rivals
+    )
+    return not is_contended and surge_room.is_in_the_way(view, pod, ctx.moment)
+
+
+def _has_backed_off(ctx: MoveContext, pod: Pod) -> bool:
+    """Return whether a refused surge must start anew, so that its drain ends soon after a fix.
+
+    A ReplicaSet doubles the delay between its attempts, up to 1,000 seconds, until one succeeds.
+    Adopting the pod counts as a success.
+    """
+    view = ctx.view
+    if not ctx.drain.is_external or surge.has_replacement(view, pod):
+        return False
+    if ctx.moment.is_recent(surge.get_since(pod), surge_failure.ADMISSION_GRACE_S):
+        return False
+    if full_quotas.is_refused(view, pod):
+        # Otherwise its eviction may follow, which depends on the age of this surge.
+        return pdb_checks.is_eviction_blocked(view, pod) and not surge_eligibility.may_fall_back(
+            view, pod
+        )
+    return any(map(surge.has_refused_pod, surge.list_replica_sets(view, pod)))
+
+
+def awaits_scale_up(ctx: MoveContext, replaced: Pod, check: FloorCheck) -> bool:
+    """An autoscaler that counts the released pod may keep adding pods, so this wait has a limit."""
+    view = ctx.view
+    if surge.get_needed(view, replaced) >= surge.get_desired(view, replaced) or check.spare >= 0:
+        return False
+    is_starting = check.replicas.counts[ReplicaState.STARTING] > 0
+    return is_starting and not surge_timeout.is_late(view, replaced, ctx.moment)
 
 
 def _is_futile(ctx: MoveContext, pod: Pod) -> bool:
@@ -133,6 +187,8 @@ def _is_futile(ctx: MoveContext, pod: Pod) -> bool:
         return True  # A PDB forbids its eviction.
     if surge.is_replaced(view, pod):
         return surge_failure.find_failure(view, pod, moment) is not None
+    if optional_surge.has_broken_sibling(ctx, pod):
+        return False  # The pod may never get its turn, so the surge gets all its time.
     is_refused = any(map(surge.has_refused_pod, surge.list_replica_sets(view, pod)))
     if is_refused or surge_room.lacks_room(view, pod, moment):
         return True
@@ -141,22 +197,6 @@ def _is_futile(ctx: MoveContext, pod: Pod) -> bool:
     if not (has_failed or surge_timeout.is_late(view, pod, moment)):
         return False
     return not ctx.rollout.has_unready_surges  # The new pod is kept until the halt is recorded.
-
-
-def _expects_freed_quota(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether the pod's surge follows one whose old pod was still using the quota.
-
-    The ReplicaSet retries only some time after that pod has gone.
-    """
-    view, since = ctx.view, surge.get_since(pod)
-    if not ctx.moment.is_recent(since, workload_health.MIN_FAILING_S):
-        return False
-    if surge.count_marked(view, deployments.get_deployment(view, pod)).terminating:
-        return True
-    started = (ctx.drain.started or since).replace(microsecond=0)
-    replicas = surge.list_unreleased(view, surge.list_replica_sets(view, pod))
-    moved = (replica for replica in replicas if replica.created_at >= started)
-    return any(surge_failure.shows_freed_quota(view, replica, since) for replica in moved)
 
 
 def _can_undo(ctx: MoveContext, pod: Pod) -> bool:

@@ -273,12 +273,6 @@ def depends_on_surge(view: View, pod: Pod) -> bool:
 def find_lack_of_room(view: View, pod: Pod) -> str | None:
     if surge.count_marked(view, get_deployment(view, pod)).kept_out:
         return "a quota or a topology constraint had no room for an extra pod"
-    if _is_single_replica(view, pod):
-        return None
-    # The extra pod could take the quota that an evicted pod has freed for its own successor.
-    for waiting in view.replica_sets_over_quota(pod.namespace):
-        if any(other.is_deleting for other in view.pods_owned_by(waiting.uid)):
-            return f"ReplicaSet {waiting.name} waits for a full quota"
     return None
 
 
@@ -292,10 +286,10 @@ def _floor_keeps_all_pods(view: View, pod: Pod) -> bool:
     if has_stalled_rollout(view, pod):
         return True  # It has taken away all the pods that the Deployment can spare.
     deployment = get_deployment(view, pod)
+    if _is_single_replica(view, pod):
+        return True  # Charts often set maxUnavailable: 1 for any number of replicas.
     if deployment and deployment.spec.max_unavailable:
         return False
-    if _is_single_replica(view, pod):
-        return True
     floor = get_floor_if_limiting(view, pod)
     return deployment is not None and floor is not None and floor.pods >= floor.replicas
 
@@ -337,7 +331,7 @@ def list_surging_by_default(view: View, pool_name: str) -> Iterator[Pod]:
     deployments = (
         deployment
         for deployment in view.all(kinds.DEPLOYMENTS).values()
-        if not deployment.spec.max_unavailable or view.pdbs_in(deployment.namespace)
+        if not _can_spare_pod(deployment) or view.pdbs_in(deployment.namespace)
     )
     for replica_set in (rs for d in deployments for rs in view.replica_sets_owned_by(d.uid)):
         for pod in view.pods_owned_by(replica_set.uid):
@@ -396,6 +390,14 @@ def will_surge(view: View, pod: Pod) -> bool:
 def is_marked_best_effort(view: View, pod: Pod) -> bool:
     annotation = get_annotation(view, pod)
     return annotation is not None and annotation.value == BEST_EFFORT
+
+
+def accepts_downtime(view: View, pod: Pod) -> bool:
+    """Return whether it is a single replica that surges although its update may take it down."""
+    spec = deployment.spec if (deployment := get_deployment(view, pod)) else None
+    if spec is None or spec.desired != 1 or not spec.max_unavailable or not pod.is_released:
+        return False
+    return get_annotation(view, pod) is None
 
 
 def is_misspelled(view: View, pod: Pod) -> bool:

@@ -1,6 +1,7 @@
 """Decides whether a surge has failed, and explains why.
 
-A denied patch fails a surge at once, and a refused replacement within a minute. A temporary
+A denied patch fails a requested surge at once, and a refused replacement fails it after a
+minute. A temporary
 obstacle, such as a rollout or a quota under which pods take turns, is waited out until
 ``timing.surgeTimeout``.
 """
@@ -9,14 +10,13 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from unmoor.drain.pdbs import pdb_checks
-from unmoor.drain.surges import surge, surge_eligibility, surge_timeout
+from unmoor.drain.surges import full_quotas, surge, surge_eligibility, surge_timeout
 from unmoor.drain.surges.surge_eligibility import SurgeDecision
 from unmoor.drain.surges.surge_rejections import (
     MAX_REJECTION_CHARS,
     PERMISSION_REMEDY,
     describe_rejection,
     find_rejection,
-    is_denial,
 )
 from unmoor.drain.workloads import deployments, workload_health
 from unmoor.drain.workloads.workload_health.pod_status import CONFIG_ERROR
@@ -26,17 +26,16 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PULL_ERRORS
+from unmoor.model.core.workload import Deployment
 from unmoor.model.memo import memoize
 from unmoor.model.message import Message
-from unmoor.model.moment import MIN_TIME, Moment, add_seconds
+from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.steps.verdict import Method, Reason, Verdict
 
-QUOTA_GRACE_S = 10.0
-"""A ReplicaSet retries several times within this period, so one failed request ends no surge."""
-ADMISSION_GRACE_S = 45.0
+ADMISSION_GRACE_S = 60.0
 """Lets a webhook restart. A ReplicaSet doubles its delay, and retries after about 20 and 41 s."""
 
 
@@ -69,7 +68,7 @@ def _find_release_failure(
         return request.obstacle if request.keeps_node else None
     if (problem := find_rejection(view, pod, moment)) is None:
         return None
-    is_worth_retrying = not is_denial(problem) and moment.is_recent(started, timeout_s)
+    is_worth_retrying = not problem.is_denial and moment.is_recent(started, timeout_s)
     return None if is_worth_retrying else f"it cannot be released {describe_rejection(problem)}"
 
 
@@ -89,44 +88,17 @@ def _is_refused(view: View, pod: Pod, moment: Moment) -> bool:
     A best-effort surge still gets the whole timeout.
     """
     replica_sets = surge.list_replica_sets(view, pod)
-    if moment.is_recent(surge.get_since(pod), QUOTA_GRACE_S):
+    if moment.is_recent(surge.get_since(pod), ADMISSION_GRACE_S):
         return False
     refused = [rs for rs in replica_sets if workload_health.describe_refusal(view, rs)]
-    if not refused or has_replacement(view, pod):
+    if not refused or surge.has_replacement(view, pod):
         return False
     if surge_eligibility.is_marked_best_effort(view, pod):
         return False
     if any(map(workload_health.get_quota_refusal, refused)):
-        return not (surge_eligibility.has_fallback(view, pod) or _may_get_quota(view, pod))
-    return not moment.is_recent(surge.get_since(pod), ADMISSION_GRACE_S)
-
-
-def has_replacement(view: View, pod: Pod) -> bool:
-    return len(surge.list_replacing_pods(view, pod)) >= surge.get_needed(view, pod)
-
-
-@memoize(key=lambda pod: (pod.namespace, surge.get_since(pod)))
-def _may_get_quota(view: View, pod: Pod) -> bool:
-    """Return whether another pod of the namespace is about to free quota, or may just have."""
-    since = surge.get_since(pod)
-    neighbors = (p for p in view.all(kinds.PODS).values() if p.namespace == pod.namespace)
-    return any(shows_freed_quota(view, neighbor, since) for neighbor in neighbors)
-
-
-def shows_freed_quota(view: View, pod: Pod, since: datetime) -> bool:
-    if pod.is_deleting:
-        return True
-    if pod.is_released:
-        # The holder of a lock has a replacement in every attempt, and never goes.
-        return has_replacement(view, pod) and not surge.list_failures(view, pod)
-    # A ReplicaSet keeps its condition until its next attempt. By then, the only trace of a pod that
-    # has gone is its successor, which became ready at most a grace period earlier.
-    if not pod.is_ready or pod.ready_changed_at is None:
-        return False
-    # Without a limit, a very long grace period would make every surge wait for its timeout. A surge
-    # that times out never lets its pod be evicted to free the quota, so the node would stay.
-    stop_s = min(pod.grace_s, view.settings.timing.surge_timeout_s)
-    return add_seconds(pod.ready_changed_at, stop_s + QUOTA_GRACE_S) >= since
+        has_fallback = surge_eligibility.has_fallback(view, pod)
+        return not has_fallback and full_quotas.is_lasting(view, pod, moment)
+    return True
 
 
 def _describe_refused_eviction(view: View, pod: Pod) -> str | None:
@@ -207,6 +179,9 @@ def describe_remedy(view: View, pod: Pod) -> str:
     if CONFIG_ERROR in errors:
         return "fix the Secret or the ConfigMap that the new pod needs"
     deployment = deployments.get_deployment(view, pod) or pod
+    if new_pods and isinstance(deployment, Deployment) and _has_only_standbys(view, deployment):
+        opt_out = workload_health.describe_opt_out(new_pods[0])
+        return f"fix the new pod; if only one replica is ever ready, {opt_out}"
     is_held = pdb_checks.is_eviction_blocked(view, pod)
     return (
         "fix the new pod; if it can start only once the old one has stopped, "
@@ -214,6 +189,11 @@ def describe_remedy(view: View, pod: Pod) -> str:
         f"kubectl annotate --overwrite -n {pod.namespace} {type(deployment).__name__.lower()}/"
         f"{deployment.name} {names.SURGE}=false"
     )
+
+
+def _has_only_standbys(view: View, deployment: Deployment) -> bool:
+    """Without a surge, the only ready pod of several would still be held as the last one."""
+    return deployment.spec.desired > 1 and surge.count_serving_with_released(view, deployment) == 1
 
 
 def build_failure_verdict(

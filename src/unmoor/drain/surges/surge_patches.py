@@ -38,6 +38,8 @@ from unmoor.steps.verdict import Method
 
 _RELEASERS = {Method.DRAIN: str(Method.DRAIN), Method.EVICTION: names.SURGED_BY_WEBHOOK}
 
+DRY_RUN_RETRY_S = 5.0
+
 
 def release(view: View, pod: Pod, deployment: Deployment, method: Method, moment: Moment) -> Patch:
     """Release the pod. Its ReplicaSet need not let go of it, and only has to create another."""
@@ -156,6 +158,18 @@ def list_dry_runs(view: View, pod: Pod, moment: Moment) -> Iterator[tuple[str, P
         or surge_eligibility.is_denied_default(view, pod)
     ):
         yield from _build_dry_runs(view, pod, moment)
+
+
+def list_due_dry_runs(view: View, pod: Pod, moment: Moment) -> tuple[Patch, ...] | None:
+    """Return the dry runs to send, or None once the API server has accepted the pod's patches."""
+    unaccepted = []
+    for _, patch in list_dry_runs(view, pod, moment):
+        assert patch.dry_run is not None
+        result = view.observation(patch.dry_run, pod.uid)
+        if result is None or result.problem:
+            is_due = result is None or moment.mono >= result.retry_at(DRY_RUN_RETRY_S)
+            unaccepted.append((patch, is_due))
+    return tuple(patch for patch, is_due in unaccepted if is_due) if unaccepted else None
 
 
 def list_untried(view: View, pod: Pod, moment: Moment) -> tuple[Patch, ...]:

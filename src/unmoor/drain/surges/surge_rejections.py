@@ -1,9 +1,11 @@
 """Finds and explains the API server's rejections of a surge's patches."""
 
+from typing import Any
+
 from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
-from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.model.state.observations import Observation, Problem, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 
@@ -15,21 +17,22 @@ REJECTION_TTL_S = 30.0
 _DRY_RUNS = (QueryKind.RELEASE_DRY_RUN, QueryKind.RESTORE_DRY_RUN)
 
 
-def is_denial(problem: Problem) -> bool:
-    return problem.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
-
-
 def is_missing_permission(denial: Problem) -> bool:
     return "cannot patch" in denial.message or "cannot set an ownerRef" in denial.message
 
 
 def find_denial(view: View, pod: Pod) -> Problem | None:
+    denied = find_denied_request(view, pod)
+    return denied.problem if denied else None
+
+
+def find_denied_request(view: View, pod: Pod) -> Observation[Any] | None:
     """Return a denial of the latest dry runs, or of a patch that was sent after them."""
     results = [result for query in _DRY_RUNS if (result := view.observation(query, pod.uid))]
     write = view.observation(QueryKind.WRITE, pod.uid)
     if write and all(write.at.mono >= result.at.mono for result in results):
         results.append(write)
-    return next((r.problem for r in results if r.problem and is_denial(r.problem)), None)
+    return next((r for r in results if r.problem and r.problem.is_denial), None)
 
 
 def has_problem(view: View, pod: Pod, moment: Moment) -> bool:
@@ -41,7 +44,7 @@ def has_problem(view: View, pod: Pod, moment: Moment) -> bool:
 def describe_rejection(problem: Problem) -> str:
     """Quote the API server, which names the policy or webhook, and add the remedy."""
     message = problem.message
-    if not is_denial(problem):
+    if not problem.is_denial:
         remedy = "check the admission webhooks for pods"
     elif is_missing_permission(problem):
         remedy = PERMISSION_REMEDY

@@ -27,7 +27,6 @@ from unmoor.drain.surges import (
     surge_spread,
     surge_timeout,
 )
-from unmoor.drain.surges.surge_rejections import is_denial
 from unmoor.drain.workloads import deployments, workload_health
 from unmoor.engine.pods.replacement import get_owner
 from unmoor.model import names
@@ -214,7 +213,7 @@ def _is_eviction_refused(view: View, pod: Pod, moment: Moment) -> bool:
     eviction = view.observation(QueryKind.EVICTION, pod.uid)
     if eviction is None or (problem := eviction.problem) is None:
         return False
-    is_certain = is_denial(problem) or problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    is_certain = problem.is_denial or problem.kind is ProblemKind.TOO_MANY_REQUESTS
     return is_certain or surge_timeout.is_late(view, pod, moment)
 
 
@@ -351,5 +350,5 @@ def _describe_refusal(view: View, pod: Pod, patched: Pod, moment: Moment) -> str
     if (problem := surge_rejections.find_rejection(view, patched, moment)) is None:
         return None
     margin_s = view.settings.timing.surge_timeout_s
-    is_final = is_denial(problem) or surge_timeout.is_late(view, pod, moment, margin_s)
+    is_final = problem.is_denial or surge_timeout.is_late(view, pod, moment, margin_s)
     return surge_rejections.describe_rejection(problem) if is_final else None

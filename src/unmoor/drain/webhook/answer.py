@@ -9,6 +9,7 @@ from unmoor.drain.clients.waits import Waits
 from unmoor.drain.context import MoveContext
 from unmoor.drain.deadlines import reclaim
 from unmoor.drain.facts import load_balancers, voluntary_drain
+from unmoor.drain.facts.floor import get_workload_floor
 from unmoor.drain.facts.pod_facts import GivenFacts
 from unmoor.drain.messages import floors
 from unmoor.drain.pdbs.pdb_checks import (
@@ -18,11 +19,11 @@ from unmoor.drain.pdbs.pdb_checks import (
     is_eviction_blocked,
 )
 from unmoor.drain.pod_move import PodMove
-from unmoor.drain.surges import surge, surge_failure
+from unmoor.drain.surges import surge, surge_eligibility, surge_failure
 from unmoor.drain.table import MoveAction
 from unmoor.drain.workloads import workload_health
 from unmoor.model import kinds
-from unmoor.model.core.admission_review import REQUESTED_BY, EvictionRequest
+from unmoor.model.core.admission_review import EvictionRequest
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import join_clauses
@@ -30,9 +31,6 @@ from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.steps.verdict import Reason
-
-_VPA_USERS = ("vpa-updater", "vertical-pod-autoscaler-updater")
-_DESCHEDULER_ANNOTATION = (REQUESTED_BY, "sigs.k8s.io/descheduler")
 
 
 class Result(StrEnum):
@@ -47,7 +45,10 @@ class Result(StrEnum):
 
 
 class Answer(NamedTuple):
-    """``waits`` are those of the node's drain after this answer, unless unmoor evicts the pod."""
+    """``waits`` are those of the node's drain after this answer, unless unmoor evicts the pod.
+
+    An admitted eviction has a ``message`` if it takes a single replica down.
+    """
 
     result: Result
     message: str = ""
@@ -57,7 +58,7 @@ class Answer(NamedTuple):
 
 def find_pod(view: View, request: EvictionRequest) -> Pod | None:
     """Return the request's pod, or None if the eviction is admitted whatever its node's state."""
-    if request.is_dry_run or _is_rebalancing(request):
+    if request.is_dry_run:
         return None
     pod = view.get(kinds.PODS, request.name, request.namespace)
     if pod is None or request.pod_uid not in {"", pod.uid}:
@@ -65,12 +66,6 @@ def find_pod(view: View, request: EvictionRequest) -> Pod | None:
     if pod.is_deleting or pod.is_terminal or not workload_health.is_serving(view, pod):
         return None
     return pod if pod.is_released or workload_health.get_workload(view, pod) else None
-
-
-def _is_rebalancing(request: EvictionRequest) -> bool:
-    """VPA and the descheduler try other pods, and would never return for a released one."""
-    is_descheduler = _DESCHEDULER_ANNOTATION in request.annotations.items()
-    return is_descheduler or request.username.endswith(_VPA_USERS)
 
 
 def answer(ctx: MoveContext, pod: Pod) -> Answer:
@@ -87,19 +82,22 @@ def answer(ctx: MoveContext, pod: Pod) -> Answer:
     if move.action is MoveAction.EVICT:
         if move.is_below_floor:
             return Answer(Result.GAVE_WAY, _describe_giving_way(pod, move), waits, move.row)
-        return Answer(Result.ADMITTED, waits=waits)
+        outage = move.cause if move.reason is Reason.EVICTION_NOT_HELD else ""
+        return Answer(Result.ADMITTED, outage, waits, move.row)
     cause = describe_hold(ctx, pod, move)
     if view.identity.is_observing:
         message = f"without --observe, this eviction would be refused: {cause}"
         return Answer(Result.OBSERVED, message, waits, move.row)
-    remedy = describe_remedy(ctx, pod, move, drainers.describe_opt_out(node))
+    remedy = describe_remedy(ctx, pod, move, drainers.describe_opt_out(view, node, pod))
     return Answer(Result.HELD, join_clauses(cause, remedy), waits, move.row)
 
 
-def has_given_way(ctx: MoveContext, pod: Pod) -> bool:
-    """Return whether the pod's hard end is near. A replica can tell that without a leader."""
-    drain = ctx.drain
-    return drain.must_stop_waiting(pod) or drainers.is_left_by_command(ctx.view, drain.node, pod)
+def needs_count(ctx: MoveContext, pod: Pod) -> bool:
+    """Return False if the pod may go whatever else is evicted, so that no leader has to decide."""
+    view, drain = ctx.view, ctx.drain
+    if drain.must_stop_waiting(pod) or drainers.is_left_by_command(view, drain.node, pod):
+        return False
+    return get_workload_floor(view, pod) is not None or surge_eligibility.is_requested(view, pod)
 
 
 def _is_own_eviction(view: View, node: Node, pod: Pod) -> bool:
@@ -158,7 +156,7 @@ def describe_remedy(ctx: MoveContext, pod: Pod, move: PodMove, escape: str) -> s
 def describe_required_change(view: View, pod: Pod, move: PodMove) -> str:
     """Return what a user must change for the pod to go, or "" if that is not known."""
     has_failed = move.reason is Reason.SURGE_FAILED or (move.note and pod.is_released)
-    return surge_failure.describe_remedy(view, pod) if has_failed else move.remedy
+    return move.remedy or (surge_failure.describe_remedy(view, pod) if has_failed else "")
 
 
 def _describe_giving_way(pod: Pod, move: PodMove) -> str:

@@ -14,6 +14,7 @@ from unmoor.drain.clients import drainers, waits
 from unmoor.drain.clients.drainers import Drainer
 from unmoor.drain.evictions.move_records import FLOOR, MoveCause, build_record
 from unmoor.drain.surges import surge
+from unmoor.drain.webhook import external_drain
 from unmoor.drain.webhook.answer import Answer, Result
 from unmoor.model import names
 from unmoor.model.core.admission_review import EvictionRequest
@@ -39,6 +40,10 @@ class EvictionAttempts(NamedTuple):
 
     def is_current(self, moment: Moment) -> bool:
         return moment.is_recent(self.asked_at, waits.SILENCE_S)
+
+    def was_admitted_by_table(self, moment: Moment) -> bool:
+        is_admitted = bool(self.answer.row) and self.answer.result is not Result.HELD
+        return is_admitted and moment.is_recent(self.asked_at, external_drain.GIVE_UP_S)
 
 
 def add_attempt(

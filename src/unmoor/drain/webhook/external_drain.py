@@ -2,9 +2,7 @@
 
 from unmoor.drain.clients import drainers, waits
 from unmoor.drain.clients.drainers import Drainer
-from unmoor.drain.clients.waits import Waits
 from unmoor.drain.context import MoveContext, NodeDrain
-from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
@@ -14,16 +12,10 @@ GIVE_UP_S = 30.0
 """A client has given up on a pod after this long. Cluster API retries slowest, every 20 seconds."""
 
 
-def get_waits(view: View, node: Node) -> Waits:
-    """Return the client's waits. Those that the latest answers have changed are only in memory."""
-    seen = view.observation(QueryKind.EXTERNAL_DRAIN, node.name)
-    return waits.merge(waits.read_clients(node), (seen.result if seen else None) or {})
-
-
 def build_context(view: View, drain: NodeDrain, moment: Moment, username: str = "") -> MoveContext:
     """Add the client's waits and this user's limits to a drain that has not started."""
     node = drain.node
-    current = waits.resume(get_waits(view, node), moment.wall)
+    current = waits.resume(drainers.get_waits(view, node), moment.wall)
     since = min((wait.since for wait in current.values()), default=moment.wall)
     limits = drainers.get_limits(view, node, since, username)
     drain = drain._replace(

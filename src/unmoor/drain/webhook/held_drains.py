@@ -13,16 +13,14 @@ from unmoor.drain.facts.floor import get_workload_floor
 from unmoor.drain.messages import floors
 from unmoor.drain.pdbs.pdb_checks import explain_pdb_block, get_pdbs, is_eviction_blocked
 from unmoor.drain.table import MoveAction
-from unmoor.drain.webhook import answer, external_drain
+from unmoor.drain.webhook import answer
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.message import Message
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.steps.verdict import Reason
+from unmoor.steps.verdict import Reason, name_row
 
-MAX_SILENCE_S = external_drain.GIVE_UP_S + 2 * waits.RESOLUTION_S
-"""A client whose last stored request is this old has given up, even if that record lags."""
 _IGNORE_FLOORS = "accept the downtime with `unmoor drain --ignore-floors`"
 
 
@@ -45,8 +43,8 @@ def list_held(view: View, moment: Moment) -> Iterator[HeldDrain]:
     for node in view.present_nodes():
         active = {
             cause: wait
-            for cause, wait in waits.read_clients(node).items()
-            if wait.is_held and moment.is_recent(wait.asked_at, MAX_SILENCE_S)
+            for cause, wait in drainers.get_waits(view, node).items()
+            if wait.is_held and wait.is_active(moment.wall)
         }
         if not active or (drainer := drainers.find_drainer(view, node)) is None:
             continue
@@ -72,7 +70,7 @@ def get_idle_s(view: View, drain: HeldDrain, moment: Moment) -> float:
 
     A PDB's refusal restarts the patience, but is no progress.
     """
-    stored = waits.read_clients(drain.node)
+    stored = drainers.get_waits(view, drain.node)
 
     def get_progress_time(pod: Pod) -> datetime:
         wait = stored.get(_get_wait_key(view, pod))
@@ -88,11 +86,10 @@ def explain(ctx: MoveContext, drain: HeldDrain, *, has_webhook: bool) -> list[tu
     Without the webhook, the client is ``unmoor drain``, which evicts a pod as soon as it may go.
     """
     view = ctx.view
-    escape = drainers.describe_opt_out(drain.node) if has_webhook else _IGNORE_FLOORS
     pods = pick_one_per_workload(view, drain.held)
     if not has_webhook:
         pods = [pod for pod in pods if is_eviction_blocked(view, pod) or not _may_go(ctx, pod)]
-    found = ((pod, *_explain_pod(ctx, pod, escape)) for pod in pods)
+    found = ((pod, *_explain_pod(ctx, pod, has_webhook=has_webhook)) for pod in pods)
     return [(pod, message) for pod, _, message in sorted(found, key=lambda entry: not entry[1])]
 
 
@@ -104,7 +101,7 @@ def pick_one_per_workload(view: View, pods: Iterable[Pod]) -> list[Pod]:
     return [*picked.values()]
 
 
-def _explain_pod(ctx: MoveContext, pod: Pod, escape: str) -> tuple[bool, Message]:
+def _explain_pod(ctx: MoveContext, pod: Pod, *, has_webhook: bool) -> tuple[bool, Message]:
     """Return whether the pod's wait needs a user, and its cause and remedy."""
     view, move = ctx.view, decision.decide(ctx, pod)
     is_allowed = move.action is MoveAction.EVICT
@@ -115,7 +112,8 @@ def _explain_pod(ctx: MoveContext, pod: Pod, escape: str) -> tuple[bool, Message
         cause = f"pod {'/'.join(pod.key)} may go at the client's next attempt"
         return False, Message(cause, "keep retrying")
     is_stuck = move.action is MoveAction.KEEP or bool(floors.describe_problem(ctx, pod))
-    cause = answer.describe_hold(ctx, pod, move)
+    cause = name_row(answer.describe_hold(ctx, pod, move), move.row)
+    escape = drainers.describe_opt_out(view, ctx.drain.node, pod) if has_webhook else _IGNORE_FLOORS
     return is_stuck, Message(cause, answer.describe_remedy(ctx, pod, move, escape))
 
 

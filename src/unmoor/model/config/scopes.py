@@ -55,6 +55,7 @@ SETTING_MODES: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ),
     (*DISRUPTING, RESCUE): ("aws.assumeRole*", "aws.clusterName"),
     (*DISRUPTING, WEBHOOK): (
+        "unmoor.allowPending",
         "unmoor.expirationJitter",
         "unmoor.lastReplicaWait",
         "unmoor.loadBalancerWait",
@@ -93,6 +94,7 @@ SETTING_MODES: Mapping[tuple[str, ...], tuple[str, ...]] = {
 UNVERSIONED = "0.8.0"
 """The last release whose controller does not publish its version."""
 SETTING_RELEASES: Mapping[str, str] = {
+    "unmoor.allowPending": "0.11.0",
     "unmoor.deadlineDeletesPods": "0.9.0",
     "unmoor.webhookCordonWait": "0.9.0",
 }

@@ -131,6 +131,8 @@ LAST_REPLICA_WAIT = "unmoor.lastReplicaWait"
 RECOVERY_TIMEOUT = "timing.workloadRecoveryTimeout"
 SURGE_TIMEOUT = "timing.surgeTimeout"
 STALL_TIMEOUT = "timing.drainStallTimeout"
+CORDON_WAIT = "unmoor.webhookCordonWait"
+ALLOW_PENDING = "unmoor.allowPending"
 START_TIMEOUTS = (LAST_REPLICA_WAIT, RECOVERY_TIMEOUT, SURGE_TIMEOUT, STALL_TIMEOUT)
 """The timeouts that wait for new pods. Unless one is set, it is longer for slow pods."""
 
@@ -219,12 +221,19 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
     webhook_cordon_wait_s: Annotated[
         float,
-        "unmoor.webhookCordonWait",
+        CORDON_WAIT,
         parsers.limit_parser(0.0),
         "how long a pod on a cordoned node waits without progress, under the webhook or `unmoor "
         "drain`, before it may go for lack of room or to get out of its successor's way; Never: no "
         "limit",
     ] = 240.0
+    allow_pending: Annotated[
+        bool,
+        ALLOW_PENDING,
+        parsers.parse_bool,
+        "let the webhook evict a single replica from a cordoned node although its new pod has no "
+        "room, so that it is down until the node returns",
+    ] = False
     max_waiting_ratio: Annotated[
         float,
         "unmoor.maxWaitingRatio",
@@ -519,7 +528,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return value if isinstance(value, int | float) else 0.0
 
     def is_set(self, key: str) -> bool:
-        """Return whether the user has set one of the ``START_TIMEOUTS``."""
+        """Return whether the user has set one of the ``START_TIMEOUTS``, or changed another."""
         return key in self.written_defaults or self.get_timeout_s(key) != DEFAULTS.get_timeout_s(
             key
         )

@@ -9,7 +9,7 @@ from unmoor.model.core.meta import JSON, Struct
 _TOO_MANY_REQUESTS = 429
 
 REQUESTED_BY, UNMOOR = "requested-by", "unmoor"
-"""The annotation with which the descheduler and unmoor mark their evictions, and unmoor's value."""
+"""The annotation with which unmoor marks its evictions, and its value."""
 
 
 class InvalidReview(ValueError):

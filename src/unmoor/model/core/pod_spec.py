@@ -18,6 +18,7 @@ DO_NOT_SCHEDULE = "DoNotSchedule"
 SCHEDULE_ANYWAY = "ScheduleAnyway"
 HONOR = "Honor"
 IGNORE = "Ignore"
+IMAGE_NOT_FOUND = "not found"
 PULL_ERRORS = frozenset(
     {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
 )
@@ -91,6 +92,14 @@ class ContainerStateDetails(Struct):
     """A container's waiting state."""
 
     reason: str = ""
+    message: str = ""
+
+    @property
+    def is_image_missing(self) -> bool:
+        """Whether the registry has said that the image does not exist. Runtimes differ in words."""
+        message = self.message.lower()
+        is_missing = any(words in message for words in (IMAGE_NOT_FOUND, "manifest unknown"))
+        return is_missing and self.reason in PULL_ERRORS
 
 
 class ContainerStateTerminated(Struct):

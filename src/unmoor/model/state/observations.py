@@ -13,6 +13,8 @@ from unmoor.model.moment import Moment
 
 MAX_RETRY_AFTER_S = 60.0
 """A longer Retry-After from a server is shortened to this."""
+MAX_RETRY_GAP_S = 30.0
+"""Two failures of a request that are this far apart do not show that it failed in between."""
 
 
 class QueryKind(StrEnum):
@@ -64,6 +66,8 @@ class QueryKind(StrEnum):
     """Name of a replacement -> its NodeClaim as this process created it, even if it is gone."""
     PODS = "pods"
     """Node name -> when the uncached list of its pods began (monotonic). The View has the pods."""
+    POD_EVENTS = "pod-events"
+    """Pod UID -> the reasons of its events, as a frozenset."""
     NODES = "nodes"
     """The word "all" -> when the uncached list of nodes began (monotonic). The View has them."""
     INSTANCE_TYPES = "instance-types"
@@ -125,7 +129,7 @@ class QueryKind(StrEnum):
 
 
 API_SERVER_QUERIES = frozenset(
-    (QueryKind.OBJECT, QueryKind.PODS, QueryKind.NODES, QueryKind.RECORD)
+    (QueryKind.OBJECT, QueryKind.PODS, QueryKind.POD_EVENTS, QueryKind.NODES, QueryKind.RECORD)
 )
 """The queries that go to the API server instead of the cloud."""
 
@@ -165,6 +169,10 @@ class Problem(msgspec.Struct, frozen=True):
     It failed before the cloud checked the token, so an earlier call may have succeeded.
     """
 
+    @property
+    def is_denial(self) -> bool:
+        return self.kind in {ProblemKind.FORBIDDEN, ProblemKind.INVALID}
+
 
 class Observation[T](msgspec.Struct, frozen=True):
     """The result of a query. ``result`` is None exactly when there is a ``problem``."""
@@ -177,6 +185,19 @@ class Observation[T](msgspec.Struct, frozen=True):
     """The last successful result before this one, if any. It is set only for SELECTION queries."""
     is_outdated: bool = False
     """Whether the query must be repeated at once. The result stays in use until then."""
+    first_failed_at: float | None = None
+    """When the first of the earlier attempts failed (monotonic), if this is one of a series."""
+
+    def after_failure(self, earlier: Observation[T] | None) -> Observation[T]:
+        if not (self.problem and earlier and earlier.problem):
+            return self
+        if self.at.mono >= earlier.at.after(MAX_RETRY_GAP_S):
+            return self
+        return msgspec.structs.replace(self, first_failed_at=earlier.failing_since)
+
+    @property
+    def failing_since(self) -> float:
+        return self.at.mono if self.first_failed_at is None else self.first_failed_at
 
     def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
         if earlier is None:

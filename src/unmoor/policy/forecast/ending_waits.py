@@ -74,7 +74,10 @@ def _is_ending(ctx: MoveContext, pod: Pod) -> bool:
     length_s = patience.get_length_s(ctx, pod)
     if length_s == inf or is_eviction_blocked(view, pod):
         return False
-    soon = _look_ahead(ctx, 0)
+    facts, soon = decision.get_facts(ctx, pod), _look_ahead(ctx, 0)
+    awaits_room = facts.node_may_return and facts.is_single_replica and facts.successor_lacks_room
+    if awaits_room and not (facts.allows_pending or facts.is_best_effort):
+        return False
     return (
         decision.get_facts(_look_ahead(ctx, length_s), pod).has_patience_ended
         or decision.get_facts(soon, pod).has_patience_ended

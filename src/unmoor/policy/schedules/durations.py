@@ -65,8 +65,14 @@ def estimate_round_s(
     nodes = [node for node in nodes if node.pods] or nodes
     step = at_once * ceil(len(nodes) / at_once / MAX_SAMPLED_ROUNDS)
     rounds = [nodes[index : index + at_once] for index in range(0, len(nodes), step)]
+    # The history shows how long these pods really need to stop.
+    assumed = Assumptions(Bound.LONGEST if measured_s is None else Bound.USUAL)
+    scale = partial(_scale_to_round, at_once=at_once, sample_of=sample_of)
     drain_s = mean(
-        _estimate_drain_s(view, moment, members, at_once, sample_of) for members in rounds
+        _estimate_drain_s(
+            view, moment, members, assumed._replace(scale=partial(scale, nodes=len(members)))
+        )
+        for members in rounds
     )
     if measured_s is not None:
         # Past commands may have moved only pods that start faster than these, or all at once.
@@ -76,14 +82,11 @@ def estimate_round_s(
 
 
 def _estimate_drain_s(
-    view: View, moment: Moment, nodes: Sequence[Candidate], at_once: int, sample_of: int
+    view: View, moment: Moment, nodes: Sequence[Candidate], assumed: Assumptions
 ) -> float:
-    scale = partial(_scale_to_round, nodes=len(nodes), at_once=at_once, sample_of=sample_of)
     max_stop_s = get_max_stop_s(view, moment, [member.node for member in nodes])
-    assumed = Assumptions(Bound.LONGEST, max_stop_s, scale=scale)
-    return drain_length.estimate(
-        view, [p for member in nodes for p in member.pods], assumed
-    ).settled_s
+    pods = [pod for member in nodes for pod in member.pods]
+    return drain_length.estimate(view, pods, assumed._replace(max_stop_s=max_stop_s)).settled_s
 
 
 def _scale_to_round(used: int, total: int, *, nodes: int, at_once: int, sample_of: int) -> int:

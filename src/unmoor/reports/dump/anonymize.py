@@ -36,8 +36,10 @@ from unmoor.model.core.network import IP_TARGET_ANNOTATIONS
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod_spec import (
     CDI_DIRECTORY,
+    IMAGE_NOT_FOUND,
     KUBELET_PLUGINS,
     PLUGIN_REGISTRY,
+    ContainerStateDetails,
     HostPathSource,
     Volume,
 )
@@ -234,6 +236,7 @@ _KNOWN_KEYS = {
     *node_groups.CONTROL_PLANE_LABELS,
     *adoption.DISRUPTION_TAINTS,
     *ID_FILTERS,
+    *names.APPLICATION_LABELS,
     *names.GANG_LABELS,
     *mount_pods.VOLUME_KEYS,
     names.HOSTNAME,
@@ -401,6 +404,10 @@ class Anonymizer:
         elif "message" in value and (refusal := parse_quota_refusal(str(value["message"]))):
             quota = self.anonymize_name(refusal.quota)
             result["message"] = f"exceeded quota: {quota}, {refusal.amounts}"
+        elif ContainerStateDetails(
+            str(value.get("reason")), str(value.get("message"))
+        ).is_image_missing:
+            result["message"] = IMAGE_NOT_FOUND
         return result | self._expression(value) if "key" in value else result
 
     def _expression(self, expression: JSON) -> JSON:

@@ -301,6 +301,7 @@ class Store(View):
     def record(self, kind: QueryKind, subject: str, new: Observation[Any]) -> None:
         by_subject = self._observations[kind]
         earlier = by_subject.pop(subject, None)
+        new = new.after_failure(earlier)
         by_subject[subject] = new.with_previous(earlier) if kind is QueryKind.SELECTION else new
         while len(by_subject) > MAX_OBSERVATIONS:
             del by_subject[next(iter(by_subject))]

@@ -9,7 +9,7 @@ The interpreter never retries. A cancelled request may still have been executed.
 
 import asyncio
 import traceback
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any
@@ -24,7 +24,7 @@ from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.fencing import build_fencing_target
 from unmoor.model.karpenter.discovery import decode_selectors
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import EVENTS, NODES, PODS
 from unmoor.model.state.observations import (
     API_SERVER_QUERIES,
     Observation,
@@ -218,6 +218,11 @@ class Interpreter:
             self._publish(effect, may_act) if isinstance(effect, Publish) else next(outcomes)
             for effect in effects
         )
+
+    def publish(self, effects: Iterable[AnyEffect]) -> None:
+        """Publish the events among the effects, for a caller that cannot await."""
+        for event in (effect for effect in effects if isinstance(effect, Publish)):
+            self._send_event(event)
 
     def _publish(self, effect: Publish, may_act: MayAct) -> EffectOutcome:
         """Publish an event directly. That never blocks, and a task per event would slow a drain."""
@@ -508,8 +513,9 @@ class Interpreter:
                 problem = await self._read(effect.ref)
                 self._record_result(kind, key, True if problem is None else None, problem)
                 return problem
-            case QueryKind.RECORD if (ref := effect.ref) is not None:
-                return await self._run_query(kind, key, lambda: self._get_config_map(ref), ref)
+            case QueryKind.RECORD | QueryKind.POD_EVENTS if (ref := effect.ref) is not None:
+                read = self._get_config_map if kind is QueryKind.RECORD else self._list_reasons
+                return await self._run_query(kind, key, lambda: read(ref), ref)
             case QueryKind.POWER:
                 return await self._run_query(kind, key, lambda: self._power_state(effect.ref))
             case QueryKind.MESSAGES | QueryKind.SCHEDULED_EVENTS:
@@ -547,6 +553,11 @@ class Interpreter:
 
     async def _get_config_map(self, ref: Ref) -> ConfigMap:
         return msgspec.convert(without_nulls(await self._api.get(ref)), ConfigMap)
+
+    async def _list_reasons(self, ref: Ref) -> frozenset[str]:
+        """Return the reasons of the object's events."""
+        query = Query(namespace=ref.namespace, fields=f"involvedObject.uid={ref.uid}")
+        return frozenset(event.reason for event in (await self._api.list(EVENTS, query)).items)
 
     async def _power_state(self, ref: Ref | None) -> str:
         node = None if ref is None else self._store.get_by_ref(ref)

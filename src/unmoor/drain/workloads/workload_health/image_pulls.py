@@ -39,7 +39,9 @@ class ImagePulls:
         lasting = (other for other in failing if not has_new_error(other, self._moment))
         # A pod with the pull policy Never has not asked the registry.
         tried = (other for other in lasting if get_start_error(other) != "ErrImageNeverPull")
-        alike = (other for other in tried if self._pulls_like(pod, other))
+        # Another namespace may merely lack the credentials, or the access to the registry.
+        relevant = (p for p in tried if p.namespace == pod.namespace or _lacks_image(p))
+        alike = (other for other in relevant if self._pulls_like(pod, other))
         return next((other for other in alike if not self.is_disproved(other)), None)
 
     def is_disproved(self, failed: Pod) -> bool:
@@ -80,3 +82,8 @@ class ImagePulls:
             if has_run and not pod.unpulled_images and self._pulls_like(pod, failed):
                 containers = (*pod.spec.init_containers, *pod.spec.containers)
                 yield from ((get_started_at(pod), c) for c in containers if c.image == image)
+
+
+def _lacks_image(pod: Pod) -> bool:
+    statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
+    return any(s.state.waiting and s.state.waiting.is_image_missing for s in statuses)

@@ -67,19 +67,23 @@ def find_waiting_for_quota(view: View, pod: Pod) -> tuple[ReplicaSet, QuotaRefus
     """
     for other in view.replica_sets_over_quota(pod.namespace):
         refusal = get_quota_refusal(other)
-        parent = other.metadata.controller
-        is_surging = parent and any(p.is_released for p in view.pods_owned_by(parent.uid))
-        if refusal and not is_surging and describe_refusal(view, other):
+        if refusal and not _is_surging(view, other) and describe_refusal(view, other):
             with suppress(QuantityError):
                 if refusal.applies_to(pod_requests(pod)):
                     return other, refusal
     return None
 
 
+def _is_surging(view: View, replica_set: ReplicaSet) -> bool:
+    parent = replica_set.metadata.controller
+    return parent is not None and any(pod.is_released for pod in view.pods_owned_by(parent.uid))
+
+
 def frees_quota(view: View, replica_set: ReplicaSet, pod: Pod, moment: Moment) -> bool:
     """Return whether only a full quota refuses pods, and this one leaves its successor the room.
 
-    Another owner that waits for the same quota could take that room first.
+    Another owner that waits for the same quota could take that room first. One that waits only for
+    a surge does not count, since that surge is undone at the same time.
     """
     refusal = get_quota_refusal(replica_set)
     try:
@@ -88,7 +92,7 @@ def frees_quota(view: View, replica_set: ReplicaSet, pod: Pod, moment: Moment) -
     except QuantityError:
         return False
     for other in view.replica_sets_over_quota(pod.namespace):
-        is_neighbor = other.uid != replica_set.uid
+        is_neighbor = other.uid != replica_set.uid and not _is_surging(view, other)
         waiting = get_quota_refusal(other) if is_neighbor and other.spec.desired else None
         if waiting and waiting.quota == refusal.quota:
             return False

@@ -1,5 +1,6 @@
 """Resolves a pod to its workload, by the table in ``owners``."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Protocol
 
@@ -139,7 +140,7 @@ def _build(
 
 
 def list_partners(view: View, workload: Workload) -> Sequence[Workload]:
-    """Return the other StatefulSets that have the same controller as this workload."""
+    """Return the other StatefulSets of this workload's controller, or of its application."""
     return _list_partners(view, workload) if workload.keeps_names else ()
 
 
@@ -151,16 +152,42 @@ def _list_partners(view: View, workload: Workload) -> Sequence[Workload]:
             s for s in view.all(kinds.STATEFUL_SETS).values() if s.uid in workload.controller_uids
         )
         own = next(members, None)
-    if own is None or own.uid not in workload.controller_uids or not own.metadata.controller:
+    if own is None or own.uid not in workload.controller_uids:
         return ()
-    siblings = view.stateful_sets_owned_by(own.metadata.controller.uid)
-    others = (s for s in siblings if s.spec.desired and s.uid not in workload.controller_uids)
+    parent, application = own.metadata.controller, _get_application(own)
+    related = (
+        *(view.stateful_sets_owned_by(parent.uid) if parent else ()),
+        *(_group_by_application(view)[application] if application else ()),
+    )
+    others = (s for s in related if s.spec.desired and s.uid not in workload.controller_uids)
     return [*dict.fromkeys(resolve_controller(view, other) for other in others)]
+
+
+def have_same_controller(view: View, workload: Workload, partner: Workload) -> bool:
+    """Return False if only their labels relate the two."""
+    members = (s for s in view.all(kinds.STATEFUL_SETS).values() if s.metadata.controller)
+    uids = (workload.controller_uids[0], partner.controller_uids[0])
+    parents = [member.metadata.controller for member in members if member.uid in uids]
+    return bool(parents[1:]) and parents[0] == parents[1]
+
+
+def _get_application(stateful_set: StatefulSet) -> tuple[str, ...] | None:
+    """A chart gives all its parts these labels, as that of MongoDB does with the arbiter."""
+    values = [stateful_set.metadata.labels.get(key, "") for key in names.APPLICATION_LABELS]
+    return (stateful_set.namespace, *values) if all(values) else None
+
+
+@memoize(kinds.STATEFUL_SETS)
+def _group_by_application(view: View) -> dict[tuple[str, ...] | None, list[StatefulSet]]:
+    groups = defaultdict(list)
+    for stateful_set in view.sorted(kinds.STATEFUL_SETS):
+        groups[_get_application(stateful_set)].append(stateful_set)
+    return groups
 
 
 def has_healthy_partners(view: View, pod: Pod) -> bool:
     owner = get_owner(view, pod)
-    if not (isinstance(owner, StatefulSet) and owner.metadata.controller):
+    if not isinstance(owner, StatefulSet):
         return True
     partners = list_partners(view, resolve_controller(view, owner))
     return all(partner.count_serving(view) >= partner.desired for partner in partners)

@@ -148,6 +148,9 @@ class StartFailures:
         newest = max(siblings, key=lambda sibling: sibling.created_at, default=pod)
         return get_start_error(newest) == CONFIG_ERROR
 
+    def lacks_image(self, pod: Pod) -> bool:
+        return self._pulls.find_failed(pod) is not None
+
     def awaits_earlier_ordinal(self, pod: Pod) -> bool:
         unready = self._view.unready_pods_owned_by((pod.metadata.controller or pod).uid)
         return _find_earlier_ordinal(self._view, pod, unready, self._moment) is not None
