@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from tests.promise.cases import DIMENSIONS, Case, draw, draw_slow
+from tests.promise.everyday_faults import FAULTS
 from tests.promise.judge import judge
 from tests.promise.runs import Run, in_background
 from tests.support.sim.drain_clients import HABITS, REPEATS, RETURNS, WAITS, DrainClient
@@ -52,6 +53,8 @@ class DrainerCase(Case):
     room: str = ELASTIC
     """Otherwise no node is added, and the client uncordons each node after its drain."""
     replica_set_delay_s: int = 0
+    fault: str = "none"
+    """Otherwise a key of ``FAULTS``."""
 
     @property
     def has_deadline(self):
@@ -59,7 +62,7 @@ class DrainerCase(Case):
         return False
 
     def describe(self):
-        own = ("habit", "is_parallel", "room", "replica_set_delay_s")
+        own = ("habit", "is_parallel", "room", "replica_set_delay_s", "fault")
         return " ".join((super().describe(), *(f"{name}={getattr(self, name)}" for name in own)))
 
 
@@ -84,6 +87,28 @@ def generate(seed, drawn_per_drainer, drawn_hard=0):
         *(_draw(method, {}, rng) for method in DRAINERS for _ in range(drawn_per_drainer)),
         *HARD_CASES,
         *(_draw_hard(hard_rng) for _ in range(drawn_hard)),
+    ]
+
+
+def generate_faults(seed, drawn_per_fault):
+    """Each pod has a node of its own, so that the drains leave a failing one where it is."""
+    rng = Random(f"everyday faults/{seed}")
+    choices = {
+        "kind": ("Deployment",),
+        "replicas": (1, 2, 3, 5),
+        "strategy": ("default", "unavailable-0"),
+        "pdb": ("none", "max-1"),
+        "placement": ("none",),
+        "volume": ("none",),
+        "pods_per_node": (1,),
+        "node_grace_s": (None,),
+    }
+    # The failed release of a larger Deployment takes pods away, so that no run could finish.
+    own = {"failed release": {"replicas": (1, 2, 3)}}
+    return [
+        _draw(KUBECTL_DRAIN, choices | own.get(fault, {}) | {"fault": (fault,)}, rng)
+        for fault in FAULTS
+        for _ in range(drawn_per_fault)
     ]
 
 
@@ -182,14 +207,17 @@ class DrainerRun(Run):
             yield ref, body
 
     async def _attempt(self, coroutine, patience_s):
+        is_slow = self.case.habit == RETURNS or self.case.fault in FAULTS
         return await super()._attempt(
             coroutine,
-            PATIENCE_S if self.actor == "webhook" or self.case.habit == RETURNS else patience_s,
+            PATIENCE_S if self.actor == "webhook" or is_slow else patience_s,
         )
 
     async def _move_pods(self):
         if self.actor == "restart":
             return await super()._move_pods()
+        if add_fault := FAULTS.get(self.case.fault):
+            await add_fault(self)
         nodes = sorted({pod["spec"]["nodeName"] for pod in self.history.list_ready()})
         if self.case.room != ELASTIC:
             await self.api.patch(self.pool, {"spec": {"limits": {"cpu": "0"}}})

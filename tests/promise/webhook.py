@@ -16,7 +16,14 @@ from functools import partial
 from pathlib import Path
 
 from tests.promise import manifests, real, simulated
-from tests.promise.drainers import ACTORS, DrainerRun, RealDrainerRun, generate, judge_drainer
+from tests.promise.drainers import (
+    ACTORS,
+    DrainerRun,
+    RealDrainerRun,
+    generate,
+    generate_faults,
+    judge_drainer,
+)
 from tests.promise.judge import Runs
 from tests.promise.runs import SetupError
 from tests.support.controlplane import binaries_or_skip
@@ -29,11 +36,13 @@ from unmoor.sim import virtual_time
 PROGRAM = ".venv/bin/python -m tests.promise.webhook"
 DRAWN = {"simulated": (6, 30), "sample": (2, 0), "real": (2, 0)}
 """How many ordinary cases are drawn for each drainer, and how many hard ones in all."""
+PER_FAULT = {"simulated": 4, "sample": 1, "real": 0}
+"""How many cases are drawn for each everyday fault."""
 LEGEND = """\
 AVAILABLE is the fewest pods that were available and reachable, and SECONDS is how long all pods
 took to move, or - if they did not: in the rolling update / without the webhook / with it.
 """
-ROW = "{:>4}  {:<29}  {:<13}  {:<9}  {:<14}  {}"
+ROW = "{:>4}  {:<34}  {:<13}  {:<9}  {:<14}  {}"
 
 
 def run_simulated(cases):
@@ -118,7 +127,8 @@ def report(number, case, runs):
             "/".join(f"{run.duration_s:.0f}" if run.has_finished else "-" for run in runs),
         )
     outcome = ("FAILED" if faults else "ok") + (f" ({', '.join(exemptions)})" if exemptions else "")
-    workload = f"{case.kind} of {case.replicas}"
+    fault = f" ({case.fault})" if case.fault != "none" else ""
+    workload = f"{case.kind} of {case.replicas}{fault}"
     print(ROW.format(number, workload, case.method, *cells, outcome), flush=True)
     for line in (*faults, case.describe()) if faults else ():
         print(f"{'':6}{line}", flush=True)
@@ -133,7 +143,8 @@ def main(argv=None):
     parser.add_argument("--sample", action="store_true", help="draw fewer cases, as CI does")
     args = parser.parse_args(argv)
     form = "real" if args.real else "simulated"
-    generated = generate(args.seed, *DRAWN["sample" if args.sample else form])
+    size = "sample" if args.sample else form
+    generated = (*generate(args.seed, *DRAWN[size]), *generate_faults(args.seed, PER_FAULT[size]))
     # Only the simulator can delay its ReplicaSet controller.
     possible = (case for case in generated if not (args.real and case.replica_set_delay_s))
     cases = dict(enumerate(possible, start=1))

@@ -1,6 +1,32 @@
 """Filter failures: which constraint rejects a pod, because of what, and by how much.
 
 Events, verdicts and log lines are all rendered from these values.
+
+To add a constraint, first find its place:
+
+- If it depends on the pod alone, it goes into ``engine/pods/pod_info.py``.
+- If it depends on the node, regardless of its pods, it is a ``NodeFilter`` in ``NODE_FILTERS`` of
+  ``engine/scheduling/filters.py``.
+- If it depends on exclusive use on one node, it goes into ``RESOURCE_GETTERS`` in
+  ``engine/pods/exclusive_resources.py``.
+- If it depends on other pods, it goes into ``engine/scheduling/topology.py``,
+  ``engine/binpacking/topology.py``, ``engine/binpacking/topology_filter.py`` and
+  ``engine/kube_scheduler/filter.py``.
+
+1. Add a ``Constraint`` with kube-scheduler's message to ``engine/reasons.py``. List it in
+   ``UNRESOLVABLE`` if neither capacity nor other pods would help.
+2. Decode new pod fields in ``model/core/pod_spec.py``, and fill ``PodInfo`` in ``build_base_info``.
+   Container fields go into ``with_size``, and a ``NodeFilter`` cannot read them. Equivalence
+   classes distinguish every field outside ``_IGNORED_FIELDS``.
+3. Add new node data to ``StateNode``, filled in ``engine/snapshot/state_node.py``.
+   ``check_node_claim`` filters new machines.
+4. Add conformance cases to ``tests/conformance/kube_scheduler/``. Random states draw from them; new
+   kinds of container, volume or affinity also go into ``tests/support/engine/random_states.py``.
+5. If unmoor is stricter, add a known difference, or an item to the list of differences in
+   ``docs/contribute/engine.md``.
+
+``tests/engine/test_constraint_coverage.py`` fails until cases and random states cover the
+constraint.
 """
 
 from enum import StrEnum

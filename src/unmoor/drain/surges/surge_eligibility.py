@@ -422,6 +422,14 @@ def passes_pdb(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     return decision.is_annotated or _may_pass(view, pod, pdb)
 
 
+def makes_up_for_sibling(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
+    """Return whether only an unready replica exhausts the PDB, so that one more pod is enough."""
+    deployment = get_deployment(view, pod)
+    if deployment is None or not surge_default.get_for_node(view, pod.node_name).passes_pdbs:
+        return False
+    return is_one_pod_short(pdb, pod) and _allows_eviction(pdb, deployment.spec.desired)
+
+
 def passes_pdb_in_command(view: View, pod: Pod, pdb: PodDisruptionBudget) -> bool:
     """The webhook's defaults for a cordoned node end once a command drains it."""
     return passes_pdb(view, pod, pdb) and (

@@ -42,7 +42,10 @@ def awaits_pdb(view: View, pod: Pod) -> bool:
     if not pdb_checks.is_blocked_by_pdbs(pod, pdbs):
         return False
     # The Eviction API refuses every pod that has several PDBs.
-    return len(pdbs) != 1 or not surge_eligibility.passes_pdb(view, pod, pdbs[0])
+    return len(pdbs) != 1 or not (
+        surge_eligibility.passes_pdb(view, pod, pdbs[0])
+        or surge_eligibility.makes_up_for_sibling(view, pod, pdbs[0])
+    )
 
 
 def is_requested_on(view: View, node_name: str) -> bool:

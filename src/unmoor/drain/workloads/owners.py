@@ -2,6 +2,19 @@
 
 The last two rows make any owner safe without a permission. A kind needs a row of its own only if
 those are harsher than its own update.
+
+The floor, recovery, plans, ``check`` and ``status`` all follow from a row. To add one, write:
+
+1. One ``OwnerKind`` in ``OWNERS``, such as ``OwnerKind("Ensemble", max_unavailable=1,
+   is_quorum=True)`` for pods that must move one by one even without claims. unmoor counts the pods
+   of such an owner, and needs no permission.
+2. One case in ``FLOORS`` of ``tests/drain/workloads/test_owners.py``, which fails without it. Take
+   the floor from the owner's documentation or its real controller.
+
+If users can set a stricter limit in the owner's spec, unmoor has to read it. Then also add its kind
+to ``CUSTOM_OWNER_RESOURCES``, and pass it as the row's ``resource``. Its spec extends
+``WorkloadSpec`` with ``max_unavailable``, as in ``model/argo_rollout.py``. The controller watches
+it once it owns a ReplicaSet, so it needs no entry in ``WATCHED_KINDS``.
 """
 
 from typing import NamedTuple

@@ -2,7 +2,7 @@
 
 ``table`` lists every rule, with what it does at each stage of a command. ``find`` runs the table,
 for proposals, validation, the three drains and the reports. The other modules have the checks,
-which read their facts from the packages below. CONTRIBUTING.md has the steps to add a rule.
+which read their facts from the packages below. ``table`` has the steps to add a rule.
 
 ``held_drains`` applies the decisions of ``drain.table`` to the nodes of a command, and
 ``expiry_forecast`` finds the held nodes that Karpenter will delete before they are replaced.

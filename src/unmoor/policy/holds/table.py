@@ -1,6 +1,23 @@
 """Every rule that can hold a node, and what it does at each stage of a command.
 
 The sections are in the order in which a pass reaches them.
+
+To add a hold, write the following.
+
+1. One module in ``policy/holds/``, with a check that yields a ``Hold``: the cause, the remedy and
+   what ends it. Copy ``check`` of ``policy/holds/zonal_shift.py``. Check a node, a pool or the
+   cluster, whichever the evidence is about.
+2. One ``Reason`` in ``steps/verdict.py``, with a docstring.
+3. One ``Rule`` in ``policy/holds/table.py``. It belongs in ``PROTECTIONS`` if the node may stay for
+   long, and in ``TURNS`` if the node only waits for its turn. Give each stage an action, or the
+   reason why the rule ignores it. If the user did not ask for the hold, let it yield to
+   ``Deadline.MAX_WAIT``. If it stops a drain, list the kinds that it ``reads``. Its ``Gate`` is its
+   line in ``explain``. Import your module, and pass the check as ``node``, ``pool`` or ``cluster``.
+   If you pass several, only the narrowest runs for a node, so it must also yield the wider holds. A
+   plan prints the ``summary`` after "because".
+
+Then add a case with the outcome at each stage to ``tests/policy/holds/test_matrix.py``, which fails
+without one, and run ``make docs``.
 """
 
 from functools import cache
