@@ -264,7 +264,7 @@ def test_uninstall_removes_the_webhook_and_a_url_is_registered_until_the_end(pla
         assert "keep retrying" in plane.kubectl(*drain, check=False).stderr
         until("the surge", lambda: names.SURGING in str(list_pods_on(plane, "c")))
         # kubectl refuses to start if a pod has no controller.
-        assert "keep retrying" in plane.kubectl(*drain, check=False).stderr
+        assert "until its replacement is ready" in plane.kubectl(*drain, check=False).stderr
         # The PDB counts the replicas of the Deployment once, for the released and the new pod.
         plane.kubectl("create", "pdb", "solo", "--selector=app=solo", "--max-unavailable=1")
         until("the PDB", lambda: plane.get("pdb/solo")["status"]["disruptionsAllowed"] == 1)

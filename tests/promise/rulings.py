@@ -27,7 +27,7 @@ class Change(NamedTuple):
 class Finding(NamedTuple):
     """A ruling on one pod. ``row`` is None if no row allows its loss."""
 
-    row: int | None
+    row: str | None
     text: str
     """Why the row lets the workload fall below its floor, or else why no row applies."""
     is_eviction: bool = True

@@ -306,7 +306,7 @@ def test_a_hold_names_its_node_once():
 
 ROOT = Path(__file__).parents[3]
 NEW_ROWS = """
-from unmoor.policy.verdict import Ends, Hold
+from unmoor.steps.verdict import Ends, Hold
 
 def audit(name, scope):
     def check(ctx, *_):

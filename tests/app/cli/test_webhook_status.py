@@ -55,7 +55,7 @@ async def test_status_lists_only_the_drains_that_are_still_held(cluster):
     await add_lease(cluster, names.WEBHOOK_REACHABLE)
     await add_held_node(cluster, "held", held_s=60)
     await add_held_node(cluster, "emptied", held_s=60, has_pod=False)
-    await add_held_node(cluster, "given-up", held_s=100)
+    await add_held_node(cluster, "given-up", held_s=22 * 60)
 
     report = json.loads((await cluster.run("status", "-o", "json")).stdout)
     text = " ".join((await cluster.run("status")).stdout.split())

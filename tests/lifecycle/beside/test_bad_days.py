@@ -60,7 +60,8 @@ async def add_two_replicas(cluster, *, is_drifted=False):
     cluster.add_node("old")
     cluster.deploy(replicas=2, cpu="500m")
     # With the default strategy they would surge, and neither would become the last replica.
-    cluster.server.patch(WEB, {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}})
+    update = {"maxUnavailable": 1, "maxSurge": 0}
+    cluster.server.patch(WEB, {"spec": {"strategy": {"rollingUpdate": update}}})
     await cluster.until(lambda: cluster.count_ready() == 2)
     if is_drifted:
         cluster.server.patch(POOL, {"spec": {"disruption": {"consolidateAfter": "Never"}}})

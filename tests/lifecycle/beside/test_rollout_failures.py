@@ -160,14 +160,14 @@ async def test_a_hold_for_a_failed_pull_names_the_halted_pool(cluster):
 
 
 @with_cluster(BESIDE)
-async def test_a_surge_under_a_full_quota_is_undone_at_once(cluster):
+async def test_a_surge_under_a_full_quota_is_undone_after_a_minute(cluster):
     await add_nodes(cluster, "ab")
     annotate(cluster, "a0", {POD_QUOTA: "1"})
     edit_template(cluster, "true")
     await cluster.start(unmoor__surge="all")
     await cluster.until(lambda: cluster.events("Surging"))
 
-    await cluster.until(lambda: "a" not in list_old(cluster), 20)
+    await cluster.until(lambda: "a" not in list_old(cluster), 2 * MINUTE)
 
     await cluster.until(lambda: cluster.count_ready() == 2, MINUTE)
     assert not cluster.events("SurgeFailed")

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.invariants.judge.blocked import BlockedDrainChecker, list_blocked
+from tests.invariants.judge.table import Row
 from tests.support.sim.judged_cluster import LATENCY_S, READY, JudgedCluster
 from unmoor.model import names
 from unmoor.model.moment import HOUR, MINUTE
@@ -14,6 +15,7 @@ SELF = {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": names.H
 APART = {
     "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [SELF]}}
 }
+MAY_BE_UNAVAILABLE = {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}
 PINNED = {"nodeSelector": {names.HOSTNAME: "a"}}
 SHARED_CLAIM = {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}
 
@@ -34,6 +36,7 @@ def evict(cluster, count):
     ("kind", "replicas", "options", "allowed"),
     [
         ("Deployment", 1, {}, 0),
+        ("Deployment", 1, {"spec": MAY_BE_UNAVAILABLE}, 0),
         ("Deployment", 3, {}, 0),
         ("Deployment", 8, {}, 2),
         ("Deployment", 3, {"spec": {"strategy": {"type": "Recreate"}}}, 2),
@@ -49,7 +52,7 @@ def evict(cluster, count):
 def test_row_spare_spares_what_the_spec_allows(kind, replicas, options, allowed):
     rows = evict(drain(kind, "a" * replicas, **options), replicas)
 
-    assert rows == [2] * allowed + [None] * (replicas - allowed)
+    assert rows == [Row.SPARE] * allowed + [None] * (replicas - allowed)
 
 
 def test_row_spare_needs_one_available_successor_for_each_released_pod():
@@ -61,10 +64,10 @@ def test_row_spare_needs_one_available_successor_for_each_released_pod():
     cluster.wait(10)
     cluster.set_ready("p0-new")
 
-    assert evict(cluster, 3) == [1, None, 1]
+    assert evict(cluster, 3) == [Row.SPARE, None, Row.UNPROTECTED]
 
 
-@pytest.mark.parametrize(("after_s", "row"), [(LATENCY_S, 2), (10 * LATENCY_S, None)])
+@pytest.mark.parametrize(("after_s", "row"), [(LATENCY_S, Row.SPARE), (10 * LATENCY_S, None)])
 def test_a_pod_that_has_failed_counts_only_while_a_cache_may_be_stale(after_s, row):
     cluster = drain("StatefulSet", "aab")
     cluster.set_ready("p2", "False")
@@ -75,7 +78,7 @@ def test_a_pod_that_has_failed_counts_only_while_a_cache_may_be_stale(after_s, r
 
 def test_row_spare_spares_no_pod_whose_successor_lacks_its_image():
     cluster = drain("Deployment", "a" * 8)
-    assert cluster.evict("p0") == 2
+    assert cluster.evict("p0") == Row.SPARE
     cluster.add_pod("p8", "new", waiting=IMAGE_PULL)
     cluster.retry("p1", 2 * HOUR)
 
@@ -90,7 +93,7 @@ def test_row_spare_spares_no_pod_whose_surge_was_requested():
     assert cluster.evict("p0") is None
 
 
-@pytest.mark.parametrize(("pod_spec", "row"), [(APART, 2), ({}, None)])
+@pytest.mark.parametrize(("pod_spec", "row"), [(APART, Row.SPARE), ({}, None)])
 def test_only_a_pod_that_keeps_its_successor_out_gives_up_its_surge_early(pod_spec, row):
     cluster = drain("Deployment", "ab", pod_spec=pod_spec)
     cluster.release("p0")
@@ -109,25 +112,25 @@ def test_the_stateful_sets_of_one_controller_move_one_at_a_time():
         cluster.set_ready(name)
     cluster.wait(10)
 
-    assert [cluster.evict("p0"), cluster.evict("s0")] == [2, None]
+    assert [cluster.evict("p0"), cluster.evict("s0")] == [Row.SPARE, None]
 
 
-@pytest.mark.parametrize(("taint", "row"), [(None, 4), (names.KARPENTER_DISRUPTED, None)])
+@pytest.mark.parametrize(("taint", "row"), [(None, Row.PINNED), (names.KARPENTER_DISRUPTED, None)])
 def test_row_pinned_applies_only_if_the_node_may_return(taint, row):
     cluster = JudgedCluster("StatefulSet", "aa", pod_spec=PINNED)
     cluster.cordon("a", taint=taint)
 
-    assert evict(cluster, 2) == [2, row]
+    assert evict(cluster, 2) == [Row.SPARE, row]
 
 
 def test_row_pinned_waits_for_the_member_of_another_node():
     cluster = drain("StatefulSet", "ba", pod_spec=PINNED)
 
-    assert evict(cluster, 2) == [2, None]
+    assert evict(cluster, 2) == [Row.SPARE, None]
 
 
-@pytest.mark.parametrize(("waits_s", "rows"), [((200,), [None]), ((240, 0), [5, None])])
-def test_row_no_room_takes_one_pod_for_each_patience(waits_s, rows):
+@pytest.mark.parametrize(("waits_s", "rows"), [((20,), [None]), ((60, 0), [Row.NO_ROOM, None])])
+def test_row_no_room_takes_one_pod_for_each_wait(waits_s, rows):
     cluster = drain("StatefulSet", "aaabbbb")
     cluster.evict("p0")
     cluster.add_pod("p0")
@@ -135,6 +138,17 @@ def test_row_no_room_takes_one_pod_for_each_patience(waits_s, rows):
     for index, (wait_s, row) in enumerate(zip(waits_s, rows, strict=True), start=1):
         cluster.retry(f"p{index}", wait_s)
         assert cluster.evict(f"p{index}") == row
+
+
+@pytest.mark.parametrize(("is_allowed", "row"), [("false", None), ("true", Row.NO_ROOM)])
+def test_row_no_room_takes_a_single_replica_only_if_that_is_allowed(is_allowed, row):
+    cluster = drain("Deployment", "a", spec=MAY_BE_UNAVAILABLE)
+    cluster.configure(allowPending=is_allowed)
+    cluster.release("p0")
+    cluster.add_pod("p1")
+    cluster.retry("p0", HOUR)
+
+    assert cluster.evict("p0") == row
 
 
 @pytest.mark.parametrize("on", ["aa", "aaa"])
@@ -159,9 +173,9 @@ def hold_second_member(node="new", **options):
     ("options", "wait_s", "row"),
     [
         ({}, 200, None),
-        ({}, 240, 6),
+        ({}, 240, Row.IN_THE_WAY),
         ({"start_s": 330}, 300, None),
-        ({"start_s": 330}, 340, 6),
+        ({"start_s": 330}, 340, Row.IN_THE_WAY),
         ({"node": "empty"}, HOUR, None),
     ],
 )
@@ -182,7 +196,7 @@ def test_no_patience_ends_while_an_evicted_member_is_stopping():
 
 def test_the_patience_restarts_when_a_client_has_been_silent():
     cluster = hold_second_member()
-    cluster.wait(11 * MINUTE)
+    cluster.wait(21 * MINUTE)
 
     assert cluster.evict("p1") is None
 
@@ -191,7 +205,7 @@ def test_the_patience_restarts_when_a_new_replica_is_available():
     cluster = hold_second_member()
     cluster.retry("p1", 200)
     cluster.set_ready("p0")
-    assert cluster.evict("p1") == 2
+    assert cluster.evict("p1") == Row.SPARE
     cluster.add_pod("p1", "new")
     cluster.retry("p2", 200)
 
@@ -209,7 +223,7 @@ def test_the_patience_restarts_when_a_pdb_refuses():
     assert cluster.evict("p0") is None
 
 
-@pytest.mark.parametrize(("annotation", "row"), [(None, None), ("best-effort", 6)])
+@pytest.mark.parametrize(("annotation", "row"), [(None, None), ("best-effort", Row.IN_THE_WAY)])
 def test_row_in_the_way_takes_a_single_replica_only_if_its_surge_is_best_effort(annotation, row):
     cluster = drain("Deployment", "a")
     cluster.write("Deployment", "web", metadata={"annotations": {names.SURGE: annotation}})
@@ -222,7 +236,11 @@ def test_row_in_the_way_takes_a_single_replica_only_if_its_surge_is_best_effort(
 
 @pytest.mark.parametrize(
     ("method", "waited_s", "row"),
-    [("drift", 59 * MINUTE, None), ("drift", HOUR, 6), ("consolidation", 100 * HOUR, None)],
+    [
+        ("drift", 59 * MINUTE, None),
+        ("drift", HOUR, Row.IN_THE_WAY),
+        ("consolidation", 100 * HOUR, None),
+    ],
 )
 def test_a_member_that_is_sick_for_an_hour_ends_only_a_finite_patience(method, waited_s, row):
     cluster = JudgedCluster("StatefulSet", "aaaab")
@@ -233,7 +251,7 @@ def test_a_member_that_is_sick_for_an_hour_ends_only_a_finite_patience(method, w
     assert evict(cluster, 2) == [row, None]
 
 
-@pytest.mark.parametrize(("labels", "row"), [({}, 6), ({STUCK: IMAGE_PULL}, None)])
+@pytest.mark.parametrize(("labels", "row"), [({}, Row.IN_THE_WAY), ({STUCK: IMAGE_PULL}, None)])
 def test_max_wait_takes_no_pod_to_a_template_on_which_none_starts(labels, row):
     cluster = JudgedCluster("StatefulSet", "aaaaa")
     cluster.write("NodePool", "", spec={"template": {"metadata": {"labels": labels}}})
@@ -245,7 +263,7 @@ def test_max_wait_takes_no_pod_to_a_template_on_which_none_starts(labels, row):
     assert cluster.evict("p1") == row
 
 
-@pytest.mark.parametrize(("is_deadlocked", "row"), [("True", 6), ("False", None)])
+@pytest.mark.parametrize(("is_deadlocked", "row"), [("True", Row.IN_THE_WAY), ("False", None)])
 def test_a_requested_replacement_is_a_repair_only_if_the_node_matches_a_rule(is_deadlocked, row):
     cluster = JudgedCluster("Cluster", "aaaaa")
     rules = '[{"type": "KernelDeadlock", "status": "True", "for": "1m"}]'
@@ -267,7 +285,7 @@ def test_an_operator_that_is_down_keeps_its_majority():
         rows.append(cluster.evict(f"p{index}"))
         cluster.wait(72 * HOUR)
 
-    assert rows == [2, 6, None, None]
+    assert rows == [Row.SPARE, Row.IN_THE_WAY, None, None]
 
 
 def test_an_operator_that_removes_a_pod_has_been_scaled_in():
@@ -276,7 +294,7 @@ def test_an_operator_that_removes_a_pod_has_been_scaled_in():
     cluster.remove("Pod", "p4")
     cluster.wait(10)
 
-    assert cluster.evict("p1") == 2
+    assert cluster.evict("p1") == Row.SPARE
 
 
 def test_cluster_autoscaler_has_no_hard_end_and_an_endless_patience():
@@ -289,7 +307,11 @@ def test_cluster_autoscaler_has_no_hard_end_and_an_endless_patience():
 
 @pytest.mark.parametrize(
     ("taint", "waited_s", "row"),
-    [(names.KARPENTER_DISRUPTED, 30, None), (names.KARPENTER_DISRUPTED, 50, 1), (None, 200, None)],
+    [
+        (names.KARPENTER_DISRUPTED, 30, None),
+        (names.KARPENTER_DISRUPTED, 50, Row.HARD_END),
+        (None, 200, None),
+    ],
 )
 def test_a_grace_period_claims_half_of_a_notice_and_a_cordon_is_none(taint, waited_s, row):
     cluster = JudgedCluster("Deployment", "a", pod_spec={"terminationGracePeriodSeconds": 120})
@@ -306,7 +328,7 @@ def test_a_wrong_record_of_a_wait_excuses_nothing():
     cluster.write("Node", "a", metadata={"annotations": long_ago})
     cluster.start_command("drift", terminationGracePeriod="1h")
 
-    assert evict(cluster, 2) == [2, None]
+    assert evict(cluster, 2) == [Row.SPARE, None]
 
 
 @pytest.mark.parametrize(
@@ -338,7 +360,7 @@ def test_a_drain_is_not_blocked_if_a_replica_has_started_or_its_client_has_gone(
     assert not [*list_blocked(cluster.judge.timeline)]
 
 
-@pytest.mark.parametrize(("expire_after", "row"), [("1h", 1), ("Never", None)])
+@pytest.mark.parametrize(("expire_after", "row"), [("1h", Row.HARD_END), ("Never", None)])
 def test_karpenter_drains_a_node_from_the_deletion_of_its_node_claim(expire_after, row):
     cluster = JudgedCluster("Deployment", "a")
     cluster.judge.has_webhook = False

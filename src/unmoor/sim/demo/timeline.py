@@ -359,6 +359,8 @@ class Timeline:
             self._on_outcome(actor, outcome)
 
     def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
+        if verdict.reason is Reason.EVICTION_NOT_HELD:
+            return False  # A pool without surges has one for most of the evictions that are listed.
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
             self.node_claim_usage.clear_nomination(
                 (verdict.subject.namespace, verdict.subject.name)
