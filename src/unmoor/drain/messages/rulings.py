@@ -11,7 +11,14 @@ from unmoor.drain.facts.pod_facts import PodFacts
 from unmoor.drain.messages import floors, remedies
 from unmoor.drain.pdbs import pdb_checks
 from unmoor.drain.pod_move import PodMove
-from unmoor.drain.surges import surge, surge_checks, surge_eligibility, surge_refusals, surge_room
+from unmoor.drain.surges import (
+    full_quotas,
+    surge,
+    surge_checks,
+    surge_eligibility,
+    surge_refusals,
+    surge_room,
+)
 from unmoor.drain.table import MoveAction, Row
 from unmoor.drain.workloads import workload_health
 from unmoor.drain.workloads.workload_health import StartFailure
@@ -96,6 +103,10 @@ def _explain_harmless_eviction(move: PodMove, facts: PodFacts) -> PodMove:
             move = move._replace(is_below_floor=lowered is not None)
             return move.because(Reason.SURGE_SKIPPED, obstacle)
         return _explain_lowered_floor(move, facts, lowered) if lowered else move
+    if facts.is_released and full_quotas.has_refusal(view, pod) and not facts.floor_holds:
+        cause = f"a quota refuses a pod that {describe_workload(view, pod)} needs for its floor"
+        move = move._replace(is_warning=True, is_below_floor=True)
+        return move.because(Reason.EVICTION_NOT_HELD, f"evicting pod {_name(pod)}, since {cause}")
     if facts.is_released and facts.is_replaced:
         is_needed = surge.get_desired(view, pod) > 0
         state = (

@@ -25,8 +25,12 @@ MAX_STOP_S = 30.0
 
 def is_refused(view: View, released: Pod) -> bool:
     """Return whether a quota has refused the pod's successor."""
-    refusals = map(workload_health.get_quota_refusal, surge.list_replica_sets(view, released))
-    return any(refusals) and not surge.has_replacement(view, released)
+    return has_refusal(view, released) and not surge.has_replacement(view, released)
+
+
+def has_refusal(view: View, released: Pod) -> bool:
+    """Return whether a quota has refused any pod of its Deployment."""
+    return any(map(workload_health.get_quota_refusal, surge.list_replica_sets(view, released)))
 
 
 def is_lasting(view: View, released: Pod, moment: Moment) -> bool:

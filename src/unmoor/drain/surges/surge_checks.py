@@ -137,7 +137,8 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
         return True
     if not surge_eligibility.may_fall_back(view, pod):
         return False
-    if full_quotas.is_refused(view, pod) and not full_quotas.is_lasting(view, pod, ctx.moment):
+    awaits_quota = full_quotas.has_refusal(view, pod) and not surge.list_new_pods(view, pod)
+    if awaits_quota and not full_quotas.is_lasting(view, pod, ctx.moment):
         return False
     if not surge_room.is_kept_out(view, pod, ctx.moment):
         return False
@@ -176,6 +177,8 @@ def awaits_scale_up(ctx: MoveContext, replaced: Pod, check: FloorCheck) -> bool:
     view = ctx.view
     if surge.get_needed(view, replaced) >= surge.get_desired(view, replaced) or check.spare >= 0:
         return False
+    if full_quotas.has_refusal(view, replaced):
+        return ctx.moment.is_recent(surge.get_since(replaced), full_quotas.QUIET_S)
     is_starting = check.replicas.counts[ReplicaState.STARTING] > 0
     return is_starting and not surge_timeout.is_late(view, replaced, ctx.moment)
 
