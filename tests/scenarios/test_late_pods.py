@@ -71,10 +71,6 @@ def is_replaced(cluster):
     return not any(claim.has("Drifted") for claim in claims)
 
 
-def list_notes(cluster):
-    return {v.hold.note for v in cluster.verdicts if v.hold and "no timeout ends" in v.hold.note}
-
-
 @pytest.mark.parametrize("reason", [CRASH_LOOP, IMAGE_PULL, UNREADY])
 @with_cluster(BESIDE_MODEL)
 async def test_a_bad_image_halts_at_its_first_node_if_replicas_share_it(cluster, reason):

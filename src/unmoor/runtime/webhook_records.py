@@ -1,7 +1,8 @@
 """Follows the pods whose eviction other clients request, until they have left their nodes.
 
 Each of them then gets the record of a move, and each workload that kept its floor counts as a
-prevented outage. Only the leader sees the requests, so only it reports.
+prevented outage. Only the leader sees the requests, so only it reports those. An eviction that
+bypassed the webhook is reported even while no replica leads.
 """
 
 from collections.abc import Callable

@@ -191,7 +191,7 @@ async def test_a_later_scale_up_is_not_blamed_on_a_cancelled_command(cluster):
 
     drain = build_drain(cluster.view, cluster.view.node(serving[0].node_name), Method.CONSOLIDATION)
     ctx = MoveContext(cluster.view, drain, cluster.env.clock.now())
-    assert decision.decide(ctx, serving[0]).action is not MoveAction.KEEP
+    assert decision.decide(ctx, serving[0]).action is MoveAction.WAIT
 
 
 @with_cluster(BESIDE_MODEL, STANDALONE)

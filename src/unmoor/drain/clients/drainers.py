@@ -196,7 +196,7 @@ def is_opted_out(node: Node) -> bool:
 
 
 def find_write_denial(view: View, node: Node) -> Problem | None:
-    """Some platforms, such as AKS Automatic, let nobody change the nodes that they manage."""
+    """Some platforms, such as AKS Automatic, deny changes to the nodes that they manage."""
     write = view.observation(QueryKind.WRITE, node.uid)
     problem = write.problem if write else None
     return problem if problem and problem.is_denial else None

@@ -1,4 +1,4 @@
-"""Counts the evictions that take a workload below its floor, whoever requests them."""
+"""Counts the evictions that take a workload below its floor, by unmoor or any other client."""
 
 from unmoor.drain.facts.floor import get_workload_floor
 from unmoor.drain.workloads.deployments import get_deployment

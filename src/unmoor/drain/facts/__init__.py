@@ -5,7 +5,7 @@
 | the floor | ``floor``, ``floor_check``, ``floor_waits``, ``gang_replicas`` |
 | which pods count towards it | ``availability``, ``load_balancers``, ``last_replica`` |
 | whether new pods start | ``successor``, ``failing_successors`` |
-| which moves would be in vain | ``futile_moves`` |
+| which moves would achieve nothing | ``futile_moves`` |
 | when a move times out, and a wait ends | ``move_clock``, ``patience`` |
 | when a pod may go below its floor | ``below_floor``, ``pinned_pods`` |
 | whether a node's drain can be cancelled | ``voluntary_drain``, ``leaving_nodes`` |

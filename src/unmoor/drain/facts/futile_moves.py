@@ -1,4 +1,4 @@
-"""Finds the moves that would be in vain, whatever the workload's floor allows.
+"""Finds the moves that would achieve nothing, whatever the workload's floor allows.
 
 Another client removes the node whatever becomes of its other pods, so few of these apply to it.
 """

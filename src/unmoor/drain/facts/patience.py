@@ -99,8 +99,8 @@ def has_long_unavailable_pod(ctx: MoveContext, pod: Pod) -> bool:
     unready = (p for workload in workloads for p in workload.list_unready(ctx.view))
     # A failed pod stays for days after it has been replaced, and is no longer a member.
     times = (_get_unavailable_time(p) for p in unready if not p.is_terminal)
-    is_sick = any(ctx.moment.since_s(time) >= LONG_UNAVAILABLE_S for time in times)
-    return is_sick and not move_clock.is_successor_starting(ctx, pod)
+    is_unavailable = any(ctx.moment.since_s(time) >= LONG_UNAVAILABLE_S for time in times)
+    return is_unavailable and not move_clock.is_successor_starting(ctx, pod)
 
 
 def _get_unavailable_time(pod: Pod) -> datetime:

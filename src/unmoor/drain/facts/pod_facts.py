@@ -415,7 +415,7 @@ class PodFacts:
 
     @property
     def has_invalid_annotation(self) -> bool:
-        """Its surge annotation has an unknown value, so nobody knows what its owner wants."""
+        """Its surge annotation has an invalid value."""
         return surge_eligibility.is_misspelled(self.view, self.pod) and self.should_surge
 
     @property
@@ -545,7 +545,7 @@ class PodFacts:
             return False
         return optional_surge.is_spare(self.ctx, self.pod, self.floor)
 
-    # Moves that would be in vain
+    # Moves that would achieve nothing
 
     @property
     def shares_volume_under_pdb(self) -> bool:

@@ -146,9 +146,9 @@ def _should_undo(ctx: MoveContext, pod: Pod) -> bool:
     if surge.get_desired(view, pod) > 1:
         return True
     # A refused surge that cannot be undone could take the quota that this pod frees.
-    rivals = full_quotas.list_refused(view, pod.namespace)
-    is_contended = pod in rivals and not all(
-        surge_eligibility.may_fall_back(view, other) for other in rivals
+    refused = full_quotas.list_refused(view, pod.namespace)
+    is_contended = pod in refused and not all(
+        surge_eligibility.may_fall_back(view, other) for other in refused
     )
     return not is_contended and surge_room.is_in_the_way(view, pod, ctx.moment)
 

@@ -96,7 +96,7 @@ class ContainerStateDetails(Struct):
 
     @property
     def is_image_missing(self) -> bool:
-        """Whether the registry has said that the image does not exist. Runtimes differ in words."""
+        """Whether the pull failed because the image does not exist. The text varies by runtime."""
         message = self.message.lower()
         is_missing = any(words in message for words in (IMAGE_NOT_FOUND, "manifest unknown"))
         return is_missing and self.reason in PULL_ERRORS

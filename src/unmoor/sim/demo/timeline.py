@@ -360,7 +360,7 @@ class Timeline:
 
     def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
         if verdict.reason is Reason.EVICTION_NOT_HELD:
-            return False  # A pool without surges has one for most of the evictions that are listed.
+            return False  # In a pool without surges, these warnings would fill the timeline.
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
             self.node_claim_usage.clear_nomination(
                 (verdict.subject.namespace, verdict.subject.name)
